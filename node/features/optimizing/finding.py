@@ -46,9 +46,12 @@ class _Timed:
         self._until = clock() + rule_s_max * 0.7  # the query under way has the rest
 
     def rows(self, sql: str, *values: object) -> list[tuple[object, ...]]:
+        self.check()
+        return self._tables.rows(sql, *values)
+
+    def check(self) -> None:
         if self._clock() > self._until:
             raise _TimeOver
-        return self._tables.rows(sql, *values)
 
 
 def findings(tables: Tables, asked: FindSuggestions, clock: Callable[[], float] = time.monotonic) -> Findings:
@@ -67,7 +70,7 @@ def findings(tables: Tables, asked: FindSuggestions, clock: Callable[[], float] 
     others = {number: each for number, each in asked.others.items() if number != asked.version}
     look = Look(
         timed, asked.kind, asked.workflow, asked.version, outline, asked.since, asked.until, others,
-        asked.has_callers, asked,
+        asked.has_callers, asked, timed.check,
     )  # fmt: skip
     try:
         for each in find(look):

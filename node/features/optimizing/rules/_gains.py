@@ -64,19 +64,25 @@ def gain(look: Look, step: str, saving: str, measure: Measure = "mean_s") -> Gai
             {took}::DOUBLE AS took, coalesce(saved, 0)::DOUBLE AS saved
           FROM executions LEFT JOIN own USING (id) LEFT JOIN gains USING (id) WHERE {look.executions(versions)}
         )
-        SELECT count(*), count(*) FILTER (saved > 0), sum(took), sum(saved), sum(saved ** 2), sum((took - saved) ** 2)
+        SELECT count(*), count(*) FILTER (saved > 0), sum(took), sum(saved),
+          sum(took * took), sum(took * saved), sum(saved * saved)
         FROM runs GROUP BY span""")  # noqa: S608
     if len(spans) < 2:
         return Gain(0.0, 0.0, 0.0, 0.0, 0, 0)
-    count, hit, total, saved, saved_squares, after_squares = map(sum, zip(*spans, strict=True))
-    of_saved, of_after = (
-        _variance(saved, saved_squares, count),
-        _variance(total - saved, after_squares, count),
+    count, hit, total, saved, of_totals, mixed, of_saved = map(sum, zip(*spans, strict=True))
+
+    def variance(weight: float) -> float:
+        """Of the mean of `weight * took - saved`: by executions, or by spans of time if they say more."""
+        squares = weight * weight * of_totals - 2 * weight * mixed + of_saved
+        means = [(weight * row[2] - row[3]) / row[0] for row in spans]
+        by_spans = _variance(sum(means), sum(each * each for each in means), len(means))
+        return max(_variance(weight * total - saved, squares, count), by_spans)
+
+    # the range is to hold as it stands, and in proportion to what the old version takes in the same hours
+    spread = math.sqrt(2 * max(variance(1.0), variance(saved / total if total else 0.0)))
+    return Gain(
+        total / count, saved / count, math.sqrt(_variance(saved, of_saved, count)), spread, hit, count
     )
-    by_span = [row[3] / row[0] for row in spans], [(row[2] - row[3]) / row[0] for row in spans]
-    in_saved, in_after = (_variance(sum(each), sum(x * x for x in each), len(each)) for each in by_span)
-    spread = math.sqrt(max(of_saved, in_saved) + 2 * max(of_after, in_after))
-    return Gain(total / count, saved / count, math.sqrt(of_saved), spread, hit, count)
 
 
 def _variance(total: float, squares: float, count: int) -> float:

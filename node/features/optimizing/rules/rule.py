@@ -85,6 +85,8 @@ class Look:
     others: Mapping[int, bytes]
     has_callers: bool
     given: Any = None
+    check_time: Callable[[], None] = lambda: None
+    """For before long work without a query: it ends a rule whose time is over."""
 
     def ask(self, sql: str) -> Asked:
         """`sql` has no parameters: whoever pastes it has none."""

@@ -1,0 +1,93 @@
+"""Of the rule `concurrency`: how long calls take, by how many of them run at once."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from node.features.optimizing.rules.rule import Asked, Look, listed, work_of
+from node.predicting.quantiles import between
+from node.predicting.shares import Z_90, wilson
+
+calls_read_max: Final = 100_000
+"""The newest ones."""
+
+_CALLS_MIN: Final = 5
+"""At one load."""
+_FLAT: Final = 1.25
+_NOISE_S: Final = 0.005
+
+
+class Load(NamedTuple):
+    """Calls that ran with `at_once` of their kind on average, themselves included, and with `most` at the most."""
+
+    calls: int
+    at_once: float
+    most: int
+    median_s: float
+    failed: int
+
+    @property
+    def per_second(self) -> float:
+        """How many the service gets done."""
+        return self.at_once / max(self.median_s, 1e-6)
+
+
+def ask_loads(look: Look, steps: Sequence[str]) -> Asked:
+    """The calls of all executions count, and of all versions that do the same work, whatever their limits."""
+    return look.ask(f"""\
+WITH calls AS (
+  SELECT step, status, ran_s, epoch_us(ended_at) - ceil(ran_s * 1e6)::BIGINT AS began, epoch_us(ended_at) AS ended
+  FROM steps WHERE {look.attempts(look.versions_of(*steps, by=work_of))}
+  AND step IN ({listed(steps)}) AND ran_s > 0 AND status <> 'stopped' AND NOT coalesce(in_summed_loop, false)
+  ORDER BY ended_at DESC, execution_id, seq LIMIT {calls_read_max}
+), moments AS (
+  SELECT step, moment, sum(sum(change)) OVER along AS running, lead(moment) OVER along - moment AS span
+  FROM (SELECT step, began AS moment, 1 AS change FROM calls UNION ALL SELECT step, ended, -1 FROM calls)
+  GROUP BY step, moment WINDOW along AS (PARTITION BY step ORDER BY moment)
+), areas AS (
+  SELECT step, moment,
+    sum(running * coalesce(span, 0)) OVER (PARTITION BY step ORDER BY moment) - running * coalesce(span, 0) AS area
+  FROM moments
+), loads AS (
+  SELECT calls.*, round((b.area - a.area) / (ended - began))::BIGINT AS at_once FROM calls
+  JOIN areas a ON a.step = calls.step AND a.moment = began JOIN areas b ON b.step = calls.step AND b.moment = ended
+)
+SELECT step, count(*) AS calls, round(avg(at_once), 1) AS mean_at_once, max(at_once) AS most_at_once,
+  round(median(ran_s) FILTER (status = 'completed'), 4) AS median_s, count(*) FILTER (status <> 'completed') AS failed
+FROM loads GROUP BY step, ceil(log2(at_once)) ORDER BY step, most_at_once""")  # noqa: S608
+
+
+def curves_of(asked: Asked) -> dict[str, list[Load]]:
+    """By step, from the lowest load up. Where no call has completed, they take for ever."""
+    found: dict[str, list[Load]] = {}
+    for step, calls, at_once, most, median_s, failed in asked.values:
+        if calls >= _CALLS_MIN:
+            took_s = float("inf") if median_s is None else median_s
+            found.setdefault(step, []).append(Load(calls, at_once, most, took_s, failed))
+    return found
+
+
+def flat_part(curve: Sequence[Load]) -> Sequence[Load]:
+    """The loads from the lowest on at which calls neither take longer nor fail more often; none, unless these are far
+    enough apart to show that."""
+    count, calls, failed = 1, curve[0].calls, curve[0].failed
+    for load in curve[1:]:
+        fails_more = wilson(load.failed, load.calls, Z_90)[0] > failed / calls + 0.01
+        if fails_more or not load.median_s <= min(each.median_s for each in curve[:count]) * _FLAT + _NOISE_S:
+            break
+        count, calls, failed = count + 1, calls + load.calls, failed + load.failed
+    return curve[:count] if curve[count - 1].at_once >= 1.8 * curve[0].at_once else ()
+
+
+def often(curve: Sequence[Load]) -> float:
+    """Three of four calls have no more at once."""
+    counts = list(accumulate(each.calls for each in curve))
+    return curve[bisect_left(counts, 0.75 * counts[-1])].at_once
+
+
+def takes_s(curve: Sequence[Load], at_once: float) -> float:
+    """Between the loads that were seen."""
+    return between([each.at_once for each in curve], [each.median_s for each in curve], at_once)
