@@ -17,17 +17,19 @@ from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.coordinator.state.usage import DAY_S
 from node.coordinator.state.workflows import Workflow
-from node.errors import NotLeader, TooLarge, Unavailable
+from node.errors import Conflict, NotLeader, RequestInvalid, TooLarge, Unavailable
 from node.features.optimizing import rules
 from node.features.optimizing.inquiries import FindSuggestions, other_versions_bytes_max, other_versions_max
 from node.features.optimizing.life import TEXT_CHARS, is_answered
 from node.features.optimizing.offers import offers_of
+from node.features.optimizing.paper.questions import nodes_of
 from node.features.optimizing.rows import Seen, entries_of_workflow_max, size_of, suggestion_bytes_max
 from node.features.optimizing.state import NoteLook, book_of, record_of
 from node.features.optimizing.suggestion import DAYS, Found
 from node.features.optimizing.trying.inquiries import CountTraffic, Traffic
 from node.inquiry import WHY_MISSING, Answered, Whose
 from node.tenants import name_of
+from workflow.asked import Takes
 
 if TYPE_CHECKING:
     from node.api.tables import HasTables
@@ -85,12 +87,8 @@ async def due(leader: Coordinator) -> list[str]:
     return [key for _, _, key in sorted(ordered)]
 
 
-def no_tables(error: Unavailable) -> Unavailable:
-    """For whoever has asked."""
-    return Unavailable(
-        f"suggestions need the tables of analytics, which do not answer: {error.message}; "
-        "`thaiyyal-node analytics status` shows each voter"
-    )
+class NoTables(Unavailable):
+    """No voter answers a query."""
 
 
 async def traffic_of(leader: Coordinator, tables: HasTables, key: str) -> Answered[Traffic]:
@@ -102,7 +100,10 @@ async def traffic_of(leader: Coordinator, tables: HasTables, key: str) -> Answer
             CountTraffic(id, version, leader.cluster_clock.now() - DAYS * DAY_S), Whose(tenant)
         )
     except Unavailable as error:
-        raise no_tables(error) from None
+        raise NoTables(
+            f"suggestions need the tables of analytics, which do not answer: {error.message}; "
+            "`thaiyyal-node analytics status` shows each voter"
+        ) from None
 
 
 class Look:
@@ -146,6 +147,8 @@ class Look:
                 others=others,
                 has_callers=await is_called(leader, tenant, id),
                 offers=offers_of(state, now),
+                takes=await _takes(leader, definition.payload, live.plan),
+                nodes=nodes_of(state),
             )
             for kind in rules.KINDS:
                 if not record_of(leader.state, key).hides(kind, now):
@@ -196,6 +199,13 @@ class Look:
             key=lambda each: each.promise.high / each.promise.before if each.promise.before > 0 else 1.0
         )
         return found[:entries_of_workflow_max]
+
+
+async def _takes(leader: Coordinator, payload: bytes, plan: bytes) -> dict[str, Takes]:
+    try:
+        return dict((await leader._definitions.compiled(payload, plan)).takes)
+    except (Conflict, RequestInvalid):  # this node lacks some of its steps
+        return {}
 
 
 def _others(state: State, workflow: Workflow) -> dict[int, bytes]:

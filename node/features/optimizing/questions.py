@@ -21,8 +21,9 @@ from node.coordinator.state.releases import Terms
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, Problem, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.optimizing import life, rows, state
-from node.features.optimizing.looking import traffic_of
+from node.features.optimizing.looking import NoTables, traffic_of
 from node.features.optimizing.office import office_of
+from node.features.optimizing.paper.questions import GetGround  # noqa: F401 - it is looked for here
 from node.features.optimizing.rows import Auto, Trying, tried_at_once_max
 from node.features.optimizing.state import book_of, open_one
 from node.features.optimizing.trying import endings, planning
@@ -90,10 +91,12 @@ class GetSuggestion(Question[OneView], frozen=True, tag=2):
 
 
 class Looking(Struct, frozen=True, array_like=True):
-    """`view` None: it is under way; ask again with this `since`."""
+    """`view` None: it is under way; ask again with this `since`. `failure`: why the tables have not answered; as an
+    error, the node that asks would send it again and again."""
 
     since: float
     view: SuggestionsView | None
+    failure: str = ""
 
 
 class Look(Change[Looking], frozen=True, tag=431):
@@ -108,7 +111,10 @@ class Look(Change[Looking], frozen=True, tag=431):
         leader.rights.check_workflow(self.workflow_id)
         key, since = _key(leader, self.workflow_id), self.since or leader.cluster_clock.now()
         _check_possible(leader)
-        is_done = await office_of(leader).look(key, since, _WAIT_S)
+        try:
+            is_done = await office_of(leader).look(key, since, _WAIT_S)
+        except NoTables as error:
+            return Looking(since, None, error.message)
         return Looking(since, view_of(leader, key) if is_done else None)
 
 
@@ -117,6 +123,8 @@ async def looked(ask: Ask, workflow_id: str) -> SuggestionsView:
     since = 0.0
     for _ in range(int(look_s_max / _WAIT_S)):
         looking = await ask(Look(workflow_id, since))
+        if looking.failure:
+            raise Unavailable(looking.failure)
         if looking.view is not None:
             return looking.view
         since = looking.since

@@ -227,7 +227,8 @@ class Vouch(Own, frozen=True, tag=436):
 
     def apply(self, at: Moment) -> None:
         book = book_of(at.state, self.workflow)
-        release = book.trying and release_of(_registered(at.state, self.workflow), book.trying)
+        workflow = _registered(at.state, self.workflow)
+        release = None if book.trying is None else release_of(workflow, book.trying)
         if book.trying is None or release is None or release.number != self.release:
             raise Refusal("conflict", "the release has ended")
         releasing.put(at.state, self.workflow, replace(release, vouched=max(release.vouched, self.step + 1)))

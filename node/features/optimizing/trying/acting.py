@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.caller import RECOVERY, Caller
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.leader.sight import is_barred, refuse
 from node.errors import Forbidden
@@ -33,7 +33,9 @@ class Standing(NamedTuple):
 
 
 def to_keep(caller: Caller) -> Caller:
-    """Without what is of one call."""
+    """Without what is of one call. A token that is above the rules for an hour is bound by them later."""
+    if caller.method == RECOVERY:
+        caller = replace(caller, method="token" if caller.subject.startswith("token:") else "local")
     return replace(
         caller, asks=Permission.WRITE.value, carries=0, carrier="", signers=None, reason="", request_id=""
     )
