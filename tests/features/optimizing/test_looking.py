@@ -1,0 +1,105 @@
+"""When the rules look, and what is said where they cannot."""
+
+import asyncio
+import logging
+
+import pytest
+
+from node.errors import TooLarge, Unavailable
+from node.features.optimizing import rules, views
+from node.features.optimizing.inquiries import Findings, FindSuggestions
+from node.features.optimizing.room import Sample, spare_between
+from tests.features.optimizing.trying_rig import found, order, trying
+from tests.releases_rig import refused
+
+
+@pytest.fixture
+async def rig(tmp_path, monkeypatch):
+    monkeypatch.setattr(rules, "KINDS", ("retries", "timeouts"))
+    async with trying(tmp_path) as rig:
+        yield rig
+
+
+async def test_they_look_once_an_hour_at_what_was_used_while_a_processor_is_to_spare(rig):
+    async def rules_asked(after_s):
+        rig.wait(after_s)
+        rig.tables.asked.clear()
+        await rig.office.look_at_due()
+        return rig.tables.asked["FindSuggestions"], rig.tables.asked.total()
+
+    await rig.art.register_workflow(order(), workflow_id="unused")
+    await rig.run(20)
+    assert await rules_asked(3000) == (0, 0)
+    rig.has_processor = False
+    assert await rules_asked(700) == (0, 0)
+    rig.has_processor = True
+    assert await rules_asked(60) == (2, 3)
+    assert await rules_asked(4000) == (0, 0), "nothing has run since"
+    await rig.run(1)
+    assert await rules_asked(1) == (2, 3)
+    await rig.run(1)
+    assert await rules_asked(3000) == (0, 0)
+
+
+async def test_who_asks_gets_a_look_at_once_and_reading_asks_no_tables(rig):
+    await rig.run(20)
+    rig.has_processor = False
+    assert ((await rig.calls.suggestions("order"))["is_stale"], rig.tables.asked) == (True, {})
+    view = await rig.calls.look("order")
+    assert (view["executions"], view["is_stale"], view["problems"]) == (20, False, [])
+    await rig.run(5)
+    assert (await rig.calls.suggestions("order"))["is_stale"]
+
+
+async def test_faults_of_rules_are_counted_and_logged_and_spare_the_other_rules(rig, monkeypatch, caplog):
+    def answer(inquiry, tables):
+        if inquiry.kind == "retries":
+            raise TooLarge("it took longer than 10 s")
+        return Findings((found("a"), found("b", assumes=("x" * 40_000,))), ("a patch is refused",))
+
+    monkeypatch.setattr(FindSuggestions, "answer", answer)
+    await rig.run(1)
+    with caplog.at_level(logging.WARNING):
+        view = await rig.calls.look("order")
+    assert [each["steps"] for each in view["suggestions"]] == [["a"]]
+    assert view["problems"] == ["the rule retries has not come to its end: it took longer than 10 s"]
+    assert [each.rule for each in caplog.records if hasattr(each, "rule")] == [
+        "retries",
+        "timeouts",
+        "timeouts",
+    ]
+    assert (rig.office.counts["fault.retries"], rig.office.counts["fault.timeouts"]) == (1, 2)
+
+
+async def test_many_who_ask_at_once_share_their_looks(rig):
+    await rig.run(1)
+    since = rig.leader.cluster_clock.now()
+    assert all(await asyncio.gather(*[rig.office.look("order", since, 30.0) for _ in range(30)]))
+    assert rig.office.counts["looks_total"] == 1
+
+
+async def test_without_analytics_it_says_what_is_missing(rig, monkeypatch):
+    rig.tables.failure = Unavailable("no voter has tables")
+    assert "need the tables of analytics" in await refused(rig.calls.look("order"), "unavailable")
+    monkeypatch.setattr(views, "_has_duckdb", lambda: False)
+    assert "DuckDB" in (await rig.calls.suggestions("order"))["missing"]
+    assert "DuckDB" in await refused(rig.calls.set_auto("order", True), "conflict")
+
+
+async def test_below_the_feature_level_it_says_so_and_proposes_nothing(tmp_path):
+    async with trying(tmp_path, level=17) as rig:
+        assert "feature level 18" in (await rig.calls.suggestions("order"))["missing"]
+        for call in (
+            rig.calls.look("order"),
+            rig.try_out(1),
+            rig.calls.decline("order", 1),
+            rig.calls.set_auto("order", True),
+        ):
+            assert "feature level 18" in await refused(call, "conflict")
+        assert not rig.tables.asked
+
+
+def test_a_container_at_its_quota_has_no_processor_to_spare_on_an_idle_machine():
+    before = Sample(0.0, 0.0, 0.0)
+    assert spare_between(before, Sample(1.0, 30.0, 1.9), 2.0) == pytest.approx(0.1)
+    assert spare_between(before, Sample(1.0, 0.2, 0.1), float("inf")) == pytest.approx(0.2)

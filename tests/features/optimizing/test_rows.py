@@ -1,0 +1,116 @@
+"""Numbers, answers and bounds of suggestions, where the log is applied."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.caller import Caller
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.workflows import Registering
+from node.coordinator.state.levels import OPTIMIZING_LEVEL
+from node.coordinator.state.releases import Terms
+from node.features.optimizing import rows
+from node.features.optimizing.rows import Result, Seen, Trying
+from node.features.optimizing.state import BOOKS, Decline, EndRound, NoteLook, Try, book_of
+from node.tenants import key_of
+from tests.features.optimizing.trying_rig import found
+from tests.unit.coordinator.plans import Machine, chain
+
+PLANS = [chain(1), chain(2)]
+ANN = Caller("token:1 (ann)", "default", "author", "token")
+
+
+@pytest.fixture
+def m():
+    m = Machine(*PLANS)
+    m.state.level = OPTIMIZING_LEVEL
+    register(m, "w")
+    return m
+
+
+def register(m, key, place=0):
+    m.do(c.RegisterWorkflow(key, PLANS[place].hash, "", "", how=Registering(PLANS[place].hash)))
+
+
+def look(m, *suggestions, key="w", unseen=(), after=1.0):
+    """{number: step}"""
+    seen = Seen(m.state.workflows[key].current.version)
+    m.do(NoteLook(key, seen, list(suggestions), list(unseen)), after=after)
+    return {each.number: each.found.steps[0] for each in book_of(m.state, key).suggestions}
+
+
+def many(count, name="s", **more):
+    return [found(f"{name}{n}", **more) for n in range(count)]
+
+
+def test_a_number_stays_with_its_change_and_is_never_given_to_another(m):
+    assert look(m, found("a"), found("b")) == {1: "a", 2: "b"}
+    assert look(m, found("c"), found("b", weight=99)) == {2: "b", 3: "c"}
+    assert book_of(m.state, "w").suggestion(2).found.evidence.weight == 99
+    assert look(m, found("a"), found("b", value=5), found("c")) == {3: "c", 4: "a", 5: "b"}
+    register(m, "w", 1)
+    assert look(m, found("a"), replace(found("c"), title="c: from another value")) == {4: "a", 6: "c"}
+
+
+def test_what_a_rule_has_found_stays_when_it_does_not_come_to_its_end(m):
+    look(m, found("a"), found("b", kind="retries"))
+    assert look(m, unseen=["retries"]) == {2: "b"}
+
+
+def test_one_that_is_tried_is_left_as_it_was_shown(m):
+    look(m, found("a"))
+    m.do(Try("w", "", Trying(((1,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)))
+    assert look(m, found("a", value=9)) == look(m) == {1: "a"}
+    assert book_of(m.state, "w").suggestion(1).found == found("a")
+
+
+def test_a_declined_one_comes_back_when_its_evidence_has_doubled_whatever_its_value_or_version(m):
+    look(m, found("a", weight=10))
+    [line] = m.do(Decline("w", "k", 1, "ann", "a secret reason"), by=ANN).audited
+    assert b"declineSuggestion" in bytes(repr(line), "utf-8")
+    assert "secret" not in repr(line)
+    register(m, "w", 1)
+    assert look(m, found("a", value=5, weight=19)) == {}
+    assert look(m, found("a", weight=20)) == {2: "a"}
+
+
+def test_a_kind_whose_promises_fail_is_suggested_no_more_until_that_is_long_ago(m):
+    for number in range(1, 5):
+        assert look(m, found(f"s{number}")) == {number: f"s{number}"}
+        m.do(Try("w", "", Trying(((number,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)))
+        m.do(EndRound("w", 0, (Result(number, rows.BROKEN, ""),), "", "", True))
+    register(m, key_of("other", "w"))
+    assert look(m, found("a"), found("b", kind="retries")) == {5: "b"}
+    assert look(m, found("a"), key=key_of("other", "w")) == {1: "a"}
+    assert look(m, found("a"), after=rows.RECORD_S) == {6: "a"}
+
+
+def test_a_workflow_has_at_most_50_and_forgets_outcomes_before_answers(m):
+    assert len(look(m, *many(70))) == 50
+    for number in range(1, 26):
+        m.do(Decline("w", "", number, "ann", ""))
+    assert len(look(m, *many(70))) == 15
+    book = book_of(m.state, "w")
+    assert (len(book.answers), len(book.outcomes), book.entries) == (25, 10, 50)
+
+
+def test_large_ones_fill_a_workflow_sooner(m):
+    assert len(look(m, *many(20, assumes=("x" * 30_000,)))) == 8
+
+
+@pytest.mark.parametrize(
+    ("bound", "most"), [("entries_max", 30), ("suggested_bytes_max", 30 * rows.size_of(found("s1")))]
+)
+def test_a_tenant_that_fills_the_cluster_loses_its_own(m, monkeypatch, bound, most):
+    monkeypatch.setattr(rows, bound, most)
+    small, large = key_of("small", "w"), [key_of("large", f"w{n}") for n in range(6)]
+    for key in (*large[:3], small, *large[3:]):
+        register(m, key)
+        look(m, *many(9), key=key)
+    assert [len(book_of(m.state, key).suggestions) for key in (small, *large)] == [9, 0, 0, 0, 0, 9, 9]
+
+
+def test_they_go_with_their_workflow(m):
+    look(m, found("a"), found("b"))
+    m.do(Decline("w", "", 1, "ann", ""), c.DeleteWorkflow("w"))
+    assert not BOOKS.of(m.state)
+    assert m.do(NoteLook("w", Seen(1), [found("a")], [])).answers[0].code == "not_found"

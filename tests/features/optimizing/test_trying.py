@@ -1,0 +1,263 @@
+"""A suggestion is tried by an ordinary release, and kept or turned back by what the tables say."""
+
+import pytest
+
+from node.coordinator.run.commands.releases import JudgeRelease
+from node.coordinator.state.budgets import Budget, Terms
+from node.errors import Conflict, NotLeader, Unavailable
+from node.features.optimizing.state import BeginRound, EndRound, Try, Vouch
+from tests.decisions_rig import ask
+from tests.features.optimizing.trying_rig import FAILING, KEY, WRITE, found, order, trying
+from tests.releases_rig import refused
+
+DAY = 86_400
+TRY = "/v1/workflows/order/suggestions/try"
+
+
+@pytest.fixture
+async def rig(tmp_path):
+    async with trying(tmp_path) as rig:
+        await rig.find(found("a"), found("b"), found("a", "policy.retry.max_attempts", 2, kind="retries"))
+        yield rig
+
+
+async def test_a_change_that_keeps_its_promise_goes_through_every_step_and_stays(rig):
+    await rig.try_out(1)
+    assert await rig.open() == {1: "trying", 2: "open", 3: "open"}
+    await rig.to_the_end(a=0.45)
+    assert (rig.shares, rig.workflow.current.version, rig.outcomes) == ([30, 60, 100], 2, [(1, "kept")])
+    assert (await rig.art.get_workflow("order")).payload["nodes"][0]["policy"] == {"timeout_s": 4}
+    view = await rig.calls.suggestions("order")
+    assert "the mean time of a 1.02 s -> 0.4" in view["outcomes"][0]["text"]
+    assert view["kinds"] == [{"kind": "timeouts", "tried": 1, "kept": 1, "is_hidden": False}]
+    assert await rig.open() == {2: "open"}, "what is of another step is still a patch"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "says"), [({"a": 1.5}, "it is worse"), ({"a": 0.4, "b": 4}, "it is slower")]
+)
+async def test_what_is_worse_is_turned_back_in_the_first_step_before_its_time_is_over(rig, seconds, says):
+    await rig.try_out(1)
+    await rig.step(100, after_s=1, **seconds)
+    assert (rig.shares, rig.workflow.current.version, rig.outcomes) == ([30], 1, [(1, "worse")])
+    release = (await rig.art.releases.labels("order")).release
+    assert (release.status, says in release.outcome) == ("turned_back", True)
+
+
+async def test_what_fails_more_is_turned_back_by_the_judge_and_not_suggested_again(rig):
+    await rig.find(FAILING)
+    await rig.try_out(4)
+    await rig.step(after_s=1, a=0.1)
+    assert (rig.shares, rig.outcomes) == ([30], [(4, "turned_back")])
+    await rig.find(FAILING)
+    assert await rig.open() == {}
+    assert "(turned back)" in await refused(rig.try_out(4), "not_found")
+
+
+async def test_a_broken_promise_is_turned_back_before_all_starts_get_it_and_spares_the_one_beside_it(rig):
+    await rig.try_out(1, 2)
+    await rig.to_the_end(a=0.9, b=0.45)
+    assert (rig.shares, rig.workflow.current.version) == ([30, 60], 1)
+    assert rig.outcomes == [(1, "broken"), (2, "stopped")]
+    assert await rig.open() == {2: "open", 3: "open"}
+
+
+async def test_two_that_fail_together_are_then_tried_singly(rig):
+    await rig.find(FAILING, found("b"))
+    await rig.try_out(2, 4)
+    await rig.step(after_s=1)
+    assert rig.outcomes == [(2, "stopped"), (4, "stopped")]
+    assert (await rig.calls.plan("order", [2, 4]))["rounds"] == [[2], [4]]
+
+
+async def test_the_judge_alone_does_not_take_a_step(rig):
+    await rig.try_out(1)
+    rig.tables.failure = Unavailable("no voter")
+    await rig.step(a=0.45)
+    with pytest.raises(Conflict):
+        await rig.leader.propose(JudgeRelease(KEY, rig.workflow.release.number, 2, "grow"))
+    assert "do not answer: no voter" in (await rig.calls.suggestions("order"))["trying"]["waits_for"]
+    rig.tables.failure, rig.tables.behind_s = None, 600.0
+    await rig.step(5, a=0.45)
+    assert rig.shares == [30], "nor do tables that are behind"
+    rig.tables.behind_s = 0.0
+    await rig.settle()
+    assert rig.shares == [30, 60]
+
+
+async def test_two_of_one_step_are_tried_one_after_the_other_and_others_together(rig):
+    assert (await rig.try_out(1, 3, 2))["rounds"] == [[1, 2], [3]]
+    assert await rig.open() == {1: "trying", 2: "trying", 3: "waiting"}
+    await rig.to_the_end(a=0.45, b=0.45)
+    await rig.settle()
+    release = rig.workflow.running
+    assert (release.old, release.new, release.by, await rig.open()) == (2, 3, "jwt:art", {3: "trying"})
+    policy = (await rig.art.get_workflow("order@3")).payload["nodes"][0]["policy"]
+    assert policy == {"timeout_s": 4, "retry": {"max_attempts": 2}}
+
+
+async def test_one_that_waits_is_not_begun_for_somebody_who_may_not_release_any_more(rig):
+    await rig.try_out(1, 3)
+    await rig.rules(f'forbid (principal in Group::"authors", {WRITE}, resource);')
+    await rig.step(100, after_s=1, a=2)
+    await rig.settle()
+    assert (rig.outcomes, rig.workflow.running) == ([(1, "worse"), (3, "stopped")], None)
+    assert "may not do this" in rig.book.outcomes[-1].result.text
+
+
+async def test_it_is_said_beforehand_how_long_it_takes_and_after_14_days_it_is_turned_back(rig):
+    await rig.run(20)
+    rig.wait(DAY)
+    plan = await rig.calls.plan("order", [1])
+    assert plan["executions_a_day"] == pytest.approx(20, rel=0.01)
+    assert plan["takes_s"] == pytest.approx(30 * DAY, rel=0.01), "30 executions at 5 % of 20 a day"
+    assert "turned back after 14" in plan["warnings"][0]
+    assert (rig.book.trying, len(rig.workflow.versions)) == (None, 1)
+    await rig.try_out(1)
+    await rig.step(3, after_s=14 * DAY - 60)
+    assert rig.outcomes == []
+    await rig.step(1)
+    assert (rig.outcomes, rig.workflow.release.status) == ([(1, "gave_up")], "turned_back")
+
+
+async def test_a_new_version_ends_it_at_once_and_the_suggestion_is_looked_at_anew(rig):
+    await rig.try_out(1, 3)
+    assert (await rig.art.get_workflow("order")).releasing_version is None
+    await rig.art.register_workflow(order(), workflow_id="order")
+    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    assert rig.workflow.running is not None, "a pipeline that sends the same again changes nothing"
+    saved = await rig.art.register_workflow(order(7), workflow_id="order", if_version=1)
+    assert {x.workflow_version for x in await rig.run(20)} == {saved.version}
+    assert (rig.workflow.release.status, rig.workflow[2].is_turned_back) == ("gave_way", False)
+    await rig.settle()
+    view = await rig.calls.suggestions("order")
+    assert (rig.outcomes, view["trying"], view["suggestions"], view["is_stale"]) == (
+        [(1, "stopped")],
+        None,
+        [],
+        True,
+    )
+    assert "version 4 is live" in await refused(rig.try_out(1), "conflict")
+    await rig.find(found("a"))
+    assert await rig.open() == {1: "open"}
+
+
+async def test_a_release_by_a_person_takes_its_place_and_no_suggestion_cuts_into_that(rig):
+    await rig.try_out(1)
+    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    release = (await rig.art.releases.release("order@3", steps=[5], if_version=2)).release
+    assert (release.old.version, release.new.version, release.status) == (1, 3, "running")
+    await rig.settle()
+    assert (rig.outcomes, rig.workflow.running.new) == ([(1, "stopped")], 3)
+    assert "is under way" in await refused(rig.try_out(1), "conflict")
+    await refused(rig.art.register_workflow(order(6), workflow_id="order"), "conflict")
+
+
+async def test_a_held_one_stays_at_its_share_and_is_still_turned_back(rig):
+    await rig.try_out(1)
+    await rig.art.releases.hold("order")
+    await rig.step(a=0.45)
+    assert (rig.shares, rig.outcomes) == ([30], [])
+    await rig.step(200, a=3)
+    assert rig.outcomes == [(1, "worse")]
+
+
+@pytest.mark.parametrize(
+    ("steps", "count", "outcome", "live"), [(3, 5, "unproven", 2), (2, 100, "broken", 1)]
+)
+async def test_one_that_a_person_hurries_is_judged_by_the_time_that_both_have_had(
+    rig, steps, count, outcome, live
+):
+    await rig.try_out(1)
+    await rig.run(count, a=1.0)
+    for _ in range(steps):
+        rig.wait(1)
+        await rig.art.releases.go_on("order")
+    await rig.settle()
+    assert (rig.outcomes, rig.workflow.current.version) == ([(1, outcome)], live)
+
+
+async def test_a_rollback_ends_all_that_was_asked_for_and_is_not_held_against_the_kind(rig):
+    await rig.try_out(1, 3)
+    await rig.art.releases.rollback("order", reason="not today")
+    await rig.settle()
+    view = await rig.calls.suggestions("order")
+    assert [(each["outcome"], each["by"], each["text"]) for each in view["outcomes"]] == [
+        ("rolled_back", "jwt:art", "not today")
+    ]
+    assert (await rig.open(), view["kinds"]) == ({2: "open", 3: "open"}, [])
+
+
+async def test_what_spends_more_is_not_tried_while_a_budget_holds(rig):
+    def budget(status):
+        until = rig.leader.cluster_clock.now() + DAY
+        rig.leader.state.budgets["default", "order", "day"] = Budget(Terms("5"), 1, 0.0, "", status, until)
+
+    await rig.find(found("a", spends_more=True), found("b"))
+    budget("used_up")
+    assert "default:day:order is used up" in await refused(rig.try_out(1), "conflict")
+    await rig.calls.plan("order", [2])
+    budget("warned")
+    assert any("nearly used up" in each for each in (await rig.try_out(1))["warnings"])
+    budget("used_up")
+    await rig.settle()
+    assert (rig.outcomes, rig.workflow.running) == ([(1, "stopped")], None)
+
+
+async def test_it_needs_the_rights_signers_and_agreements_of_any_release(rig):
+    body = {"numbers": [1, 3], "steps": [30], "min": 10}
+    assert (await ask(rig.node, "otto operators", "POST", TRY, body))[0] == 403
+    await rig.rules(f'forbid (principal, {WRITE}, resource) unless {{ context.signers.contains("ann") }};')
+    await refused(rig.try_out(1), "unsigned")
+    await rig.rules(f'@id("two") @agree("1 of finance") forbid (principal, {WRITE}, resource);')
+    status, waits = await ask(rig.node, "art authors", "POST", TRY, body)
+    assert (status, rig.book.trying, len(rig.workflow.versions)) == (202, None, 1)
+    await ask(rig.node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert rig.workflow.running.new == 2
+    await rig.step(100, after_s=1, a=2)
+    await rig.settle()
+    assert rig.workflow.running.new == 3, "they have agreed to both"
+
+
+async def test_a_change_that_a_release_refuses_leaves_nothing_to_go_on_with(rig):
+    await rig.find(found("a", "policy.labels", {"gpu": "yes"}))
+    assert "none of these takes work" in await refused(rig.try_out(4), "conflict")
+    await rig.settle()
+    assert (rig.book.trying, rig.workflow.running) == (None, None)
+
+
+async def test_wrong_calls_are_told_what_to_do_and_a_repeated_one_changes_nothing(rig):
+    assert "below 100" in await refused(rig.try_out(1, steps=[100]), "invalid_value")
+    assert "14" in await refused(rig.try_out(1, every_s=5 * DAY), "invalid_value")
+    assert "has no suggestion 9" in await refused(rig.try_out(9), "not_found")
+    call = rig.node, "art authors", "POST", TRY, {"numbers": [1]}
+    for _ in range(2):
+        status, plan = await ask(*call, **{"Idempotency-Key": "k"})
+        assert (status, plan["trying"]["to_version"]) == (200, 2)
+    assert "is trying 1" in await refused(rig.try_out(2), "conflict")
+    assert "being tried" in await refused(rig.calls.decline("order", 1), "conflict")
+
+
+@pytest.mark.parametrize("lost", [Try, BeginRound, Vouch, EndRound])
+async def test_the_next_leader_goes_on_wherever_the_last_one_has_died(rig, monkeypatch, lost):
+    propose = rig.leader.propose
+
+    async def dying(command, **options):
+        if not isinstance(command, lost):
+            return await propose(command, **options)
+        monkeypatch.setattr(rig.leader, "propose", propose)
+        raise NotLeader("it has died")
+
+    monkeypatch.setattr(rig.leader, "propose", dying)
+    await rig.try_out(1, steps=[50])  # the node that is asked sends it again
+    assert (rig.workflow.running is None) == (lost is BeginRound)
+    for _ in range(5):
+        await rig.lead_anew()
+        try:
+            await rig.step(60, a=0.45)
+        except NotLeader:
+            continue
+        if rig.outcomes:
+            break
+    assert rig.leader.propose == propose
+    assert (rig.outcomes, [each.version for each in rig.workflow.versions]) == ([(1, "kept")], [1, 2])
