@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger(__name__)
 
 REST_S: Final = 60.0
+DUE_S: Final = 300.0
+"""So often it is seen which workflows are due for their hourly look."""
 looks_waiting_max: Final = 20
 """Workflows of a tenant that wait for a look that somebody has asked for; they get it one by one. Then 429."""
 _FAILURES_KEPT: Final = 1000
@@ -60,7 +62,7 @@ class Office:
 
     async def run(self) -> None:
         """Until cancelled."""
-        leader, rested_at = self.leader, 0.0
+        leader, rested_at, due_at = self.leader, 0.0, 0.0
         while True:
             await leader.wait_leading()
             self._wake.clear()
@@ -68,7 +70,8 @@ class Office:
             autos, self._looked = self._looked, set()
             if now >= rested_at + REST_S - BEAT_S and leader.state.level >= OPTIMIZING_LEVEL:
                 rested_at, autos = now, set(books.autos)
-                if self._hourly is None or self._hourly.done():
+                if now >= due_at and (self._hourly is None or self._hourly.done()):
+                    due_at = now + DUE_S - REST_S / 2
                     self._hourly = self._spawn(self._guarded(self.look_at_due()))
             self.watching.keep_only(books.trying)
             for key in sorted((books.trying | (autos & books.autos)) - self._busy.keys()):
@@ -167,6 +170,13 @@ class Office:
 
     async def _look(self, key: str, has_room: Callable[[], Awaitable[bool]] | None) -> None:
         async with self._turns.setdefault(name_of(key)[0], asyncio.Lock()):
+            book, workflow = book_of(self.leader.state, key), self.leader.state.workflows.get(key)
+            if (
+                book.trying is not None
+                and workflow is not None
+                and workflow.current.version != book.seen.version
+            ):
+                await self.see_to(key, may_begin=False)  # its end is recorded first
             await looking.Look(self.leader, self.tables, self.counts, key, has_room).run()
         self.wake(key)
 

@@ -85,11 +85,14 @@ class NoteLook(Own, frozen=True, tag=431):
     unseen: list[str]
 
     def apply(self, at: Moment) -> None:
-        if _registered(at.state, self.workflow).current.version != self.seen.version:
+        book = book_of(at.state, self.workflow)
+        # What is tried is left as it is by a look, and so must not pass for a patch of another version.
+        is_unsettled = book.trying is not None and book.seen.version != self.seen.version
+        if is_unsettled or _registered(at.state, self.workflow).current.version != self.seen.version:
             raise Refusal("conflict", "another version has become live while the rules looked: look again")
         record = record_of(at.state, self.workflow)
         found = [each for each in self.found if not record.hides(each.kind, at.now)]
-        book = life.looked(book_of(at.state, self.workflow), self.seen, found, self.unseen, at.now)
+        book = life.looked(book, self.seen, found, self.unseen, at.now)
         BOOKS.of(at.state).put(self.workflow, book)
 
 

@@ -76,11 +76,14 @@ async def test_the_judge_alone_does_not_take_a_step(rig):
     await rig.step(a=0.45)
     with pytest.raises(Conflict):
         await rig.leader.propose(JudgeRelease(KEY, rig.workflow.release.number, 2, "grow"))
-    assert "do not answer: no voter" in (await rig.calls.suggestions("order"))["trying"]["waits_for"]
+    assert (
+        "the tables of analytics: no voter" in (await rig.calls.suggestions("order"))["trying"]["waits_for"]
+    )
     rig.tables.failure, rig.tables.behind_s = None, 600.0
     await rig.step(5, a=0.45)
     assert rig.shares == [30], "nor do tables that are behind"
     rig.tables.behind_s = 0.0
+    rig.wait(11)
     await rig.settle()
     assert rig.shares == [30, 60]
 
@@ -140,6 +143,15 @@ async def test_a_new_version_ends_it_at_once_and_the_suggestion_is_looked_at_ane
     assert "version 4 is live" in await refused(rig.try_out(1), "conflict")
     await rig.find(found("a"))
     assert await rig.open() == {1: "open"}
+
+
+async def test_a_look_right_behind_a_new_version_does_not_take_the_tried_one_for_a_patch_of_it(rig):
+    await rig.try_out(1, 3)
+    await rig.art.register_workflow(order(7), workflow_id="order")
+    with pytest.raises(Conflict):
+        await rig.find()
+    assert (await rig.calls.look("order"))["suggestions"] == []
+    assert (rig.outcomes, rig.book.trying) == ([(1, "stopped")], None)
 
 
 async def test_a_release_by_a_person_takes_its_place_and_no_suggestion_cuts_into_that(rig):

@@ -98,7 +98,7 @@ class Watching:
         if why == judge.THE_PROMISE:
             asked = self._asked.get(key)
             if key in self._failed:
-                return f"the tables of analytics, which do not answer: {self._failed[key][1]}"
+                return f"the tables of analytics: {self._failed[key][1]}"
             if asked is not None and asked.release == release.number and asked.waits_for:
                 return asked.waits_for
         return "its next move, which is due" if action else why
@@ -242,7 +242,7 @@ class Watching:
             return None
         self._failed.pop(key, None)
         if answered.freshness.complete_until < cut.at - 1.0:
-            self._cuts[key] = cut
+            self._cuts[key], self._failed[key] = cut, (now, "they lack the last executions")
             return None
         return _judge(suggestions, answered.value, trying, stretches[-1].share)
 
