@@ -13,6 +13,7 @@ import pytest
 from tests.browser.conftest import WAIT_MS, login
 from tests.browser.ended_scene import EACH_VERSION, HOSTILE, fill
 from tests.browser.hands import Keys, Mouse
+from tests.browser.sight import WIDE, fact, look, rows
 from tests.cluster_process import running_cluster
 from thaiyyal.access import Role
 from thaiyyal.client import SyncClient
@@ -38,20 +39,6 @@ HELD = """@id("orders") @agree("1 of role:viewer")
 forbid (principal, action == Action::"workflows:write", resource == Workflow::"order")
 unless { principal in Role::"admin" };"""
 ANOMALY = "tab=anomalies&workflow=log/workshop&since=2024-03-25&until=2024-03-26"
-
-WIDE = {"width": 1280, "height": 720}
-FAULTS = """async () => {
-    const faults = [...main.querySelectorAll("img")].map((image) => image.outerHTML)
-    const repeated = ["tbody tr:nth-child(n + 4):not(:has(.bad))", ".table-names button:nth-of-type(n + 3)"]
-    const context = { include: ["main"], exclude: repeated }
-    for (const [theme, only] of [["dark", { runOnly: ["color-contrast"] }], ["light", {}]]) {
-        document.documentElement.dataset.theme = theme
-        const options = { resultTypes: ["violations"], preload: false, ...only }
-        for (const { id, impact, nodes } of (await axe.run(context, options)).violations)
-            if (["serious", "critical"].includes(impact)) faults.push(`${theme}, ${id}: ${nodes[0].html}`)
-    }
-    return faults
-}"""
 
 
 @dataclass
@@ -111,24 +98,6 @@ def visit(window: Page) -> Iterator[Visit]:
     window.remove_listener("console", printed)
     window.remove_listener("pageerror", failed)
     assert not found
-
-
-def look(page: Page) -> None:
-    """No name has become an element, axe-core finds nothing serious in the light nor in the colours of the dark, and
-    a phone has nothing beyond its edge."""
-    assert page.evaluate(FAULTS) == []
-    page.set_viewport_size(WIDE | {"width": 390})
-    beyond = page.evaluate("main.scrollWidth - main.clientWidth")
-    page.set_viewport_size(WIDE)
-    assert beyond <= 0
-
-
-def rows(page: Page, name: str) -> Any:
-    return page.get_by_role("region", name=name, exact=True).locator("tbody tr:not([aria-hidden])")
-
-
-def fact(page: Any, name: str) -> Any:
-    return page.locator(f".fact:has(dt:text-is('{name}')) dd")
 
 
 def test_by_keys_a_workflow_shows_its_time_its_paths_and_what_has_made_it_slower(visit: Visit) -> None:

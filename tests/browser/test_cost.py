@@ -15,7 +15,8 @@ import pytest
 from tests.browser.conftest import WAIT_MS, login
 from tests.browser.cost_scene import PRICES, buying, oversize, running_out, spending, token_of
 from tests.browser.hands import Mouse
-from tests.browser.test_analytics import WIDE, axe, fact, look, rows
+from tests.browser.sight import WIDE, fact, look, rows
+from tests.browser.test_analytics import axe
 from tests.node_process import NodeProcess
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
