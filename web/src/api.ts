@@ -74,6 +74,12 @@ export interface Step {
   usage?: Usage | null
 }
 
+/** 80 of 100 come between the two. */
+export interface Expected {
+  earliest: string
+  latest: string
+}
+
 export interface Execution extends Omit<Summary, "error_message"> {
   workflow_version: number | null
   /** By which it got its version. */
@@ -86,6 +92,7 @@ export interface Execution extends Omit<Summary, "error_message"> {
   usage?: Usage | null
   parent?: string
   origin?: string
+  expected_end?: Expected
   /** The schedule that has started it, and the time that it covers. */
   started_by?: { kind: "schedule"; name: string; time: string; since: string }
 }

@@ -1,6 +1,6 @@
 /** Times, sizes and values as people read them. */
 
-import type { Json } from "./api"
+import type { Expected, Json } from "./api"
 import { isFile, isStored, sizeOf } from "./json"
 
 export const ms = (time: string | null | undefined) => (time ? Date.parse(time) : 0)
@@ -37,7 +37,7 @@ const clock = new Intl.DateTimeFormat(undefined, {
   hour: "2-digit",
   minute: "2-digit",
   second: "2-digit",
-  hour12: false,
+  hourCycle: "h23",
 })
 const day = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short" })
 
@@ -47,6 +47,18 @@ export function moment(time: string | number | null | undefined): string {
   const date = new Date(time)
   const isToday = date.toDateString() === new Date().toDateString()
   return isToday ? clock.format(date) : `${day.format(date)} ${clock.format(date)}`
+}
+
+const minutes = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" })
+
+/** 14:05 to 14:20, rounded outwards; with seconds where it is near or narrow, and with its days unless that is today. */
+export function between({ earliest, latest }: Expected, now = Date.now()): string {
+  const isFine = ms(latest) - Math.max(now, ms(earliest)) < 120_000
+  const unit = isFine ? 1000 : 60_000
+  const ends = [Math.floor(ms(earliest) / unit) * unit, Math.ceil(ms(latest) / unit) * unit]
+  const days = [now, ...ends].map((time) => new Date(time).toDateString())
+  const dayOf = (place: number) => (days[place] === days[place + 1] ? "" : `${day.format(ends[place])} `)
+  return ends.map((time, place) => dayOf(place) + (isFine ? clock : minutes).format(time)).join(" to ")
 }
 
 export const fullMoment = (time: string | number) =>
@@ -82,6 +94,9 @@ export function brief(value: Json | undefined, width = 60): string {
 }
 
 export const words = (name: string) => name.replaceAll("_", " ")
+
+export const sentence = (text: string) =>
+  text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
 /** A call of the API as people say it: `startExecution` is start execution. */
 export const toldCall = (operation: string) =>

@@ -111,6 +111,15 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
   return { data: current.data, error: current.error, reload }
 }
 
+/** For what changes with time alone: it is asked for again while somebody looks. */
+export function useEvery(reload: () => void, every_ms: number, isWanted = true) {
+  useEffect(() => {
+    if (!isWanted) return
+    const timer = setInterval(() => document.hidden || reload(), every_ms)
+    return () => clearInterval(timer)
+  }, [reload, every_ms, isWanted])
+}
+
 /** Whether somebody can see the page. Streams are closed meanwhile: browsers allow few connections to one host. */
 export function useVisible(): boolean {
   const [isVisible, setVisible] = useState(document.visibilityState === "visible")

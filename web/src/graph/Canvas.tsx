@@ -17,11 +17,13 @@ interface CanvasProps {
   edgeClass?: (edge: WorkflowEdge) => string
   /** Written on the edge. A graph with these is only read, so Tab does not stop in it. */
   edgeLabel?: (edge: WorkflowEdge) => string
+  /** It stands in a page that scrolls, and leaves the wheel and Tab to that. */
+  isInText?: boolean
   chosen?: string
   onChoose?: (step: string | undefined) => void
 }
 
-export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoose }: CanvasProps) {
+export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chosen, onChoose }: CanvasProps) {
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
   const fitting = useFitting()
@@ -50,6 +52,7 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoos
     return made
   })
   const isCounted = !!edgeLabel
+  const isReached = !isCounted && !isInText
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))
     const boxes = new Map(
@@ -84,11 +87,13 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoos
       fitView
       fitViewOptions={FIT}
       minZoom={0.05}
+      zoomOnScroll={!isInText}
+      preventScrolling={!isInText}
       nodesDraggable={false}
       nodesConnectable={false}
-      elementsSelectable={!isCounted}
-      nodesFocusable={!isCounted}
-      edgesFocusable={!isCounted}
+      elementsSelectable={isReached}
+      nodesFocusable={isReached}
+      edgesFocusable={isReached}
       onlyRenderVisibleElements={steps.length > ALL_DRAWN_MAX}
       onNodeClick={(_, node) => onChoose?.(node.id)}
       onKeyDown={(event) => {

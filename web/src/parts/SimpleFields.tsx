@@ -80,7 +80,7 @@ export function SelectField({ label, value, onText, options, hint, problem, requ
 }
 
 interface CheckFieldProps {
-  label: string
+  label: ReactNode
   value: boolean
   onChange: (value: boolean) => void
   hint?: ReactNode

@@ -31,7 +31,7 @@ export interface Side {
 export interface Release {
   name: string
   label: string
-  status: "running" | "held" | "completed" | "turned_back" | "rolled_back" | "expired"
+  status: "running" | "held" | "completed" | "turned_back" | "rolled_back" | "expired" | "gave_way"
   steps: number[]
   step: number
   share: number
@@ -139,6 +139,7 @@ export function toldMove({ action, from_version: from, to_version: to, share }: 
     rollback: `rolled back ${way}`,
     turn_back: `turned back ${way}`,
     expire: `${way}: the release has expired`,
+    give_way: `${way}: the release has given way`,
   }
   return told[action] ?? `${action} ${way}`
 }

@@ -8,8 +8,9 @@ import { useQuery } from "../../live"
 import { Dialog, Empty, ProblemNote } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { TextField } from "../../parts/SimpleFields"
-import { refine, useRoute } from "../../route"
+import { href, refine, useRoute } from "../../route"
 import { If } from "../../session"
+import type { Suggestion } from "../workflows/suggestions/shapes"
 import { pathOf, Round, runSql, useSavedQueries } from "./asking"
 import { Field, Pick } from "./Choice"
 import { Asking, DeleteDialog, Freshness, Gaps, Replaces } from "./parts"
@@ -28,7 +29,8 @@ group by all order by p95 desc`
 let kept = { text: EXAMPLE, values: new Map<string, string>(), from: "" }
 
 export default function Sql() {
-  const chosen = useRoute().query.get("query") ?? ""
+  const { query } = useRoute()
+  const chosen = query.get("query") ?? ""
   const [draft, setDraft] = useState(kept)
   const put = (changes: Partial<typeof kept>) => setDraft((kept = { ...kept, ...changes }))
   const [dialog, setDialog] = useState<"save" | "delete">()
@@ -41,10 +43,21 @@ export default function Sql() {
     if (savedText !== undefined && kept.from !== chosen) put({ text: savedText, from: chosen })
   }, [chosen, savedText])
   const { outcome, isBusy, run, stop } = useRun()
+  const [workflow, number] = [query.get("workflow"), query.get("suggestion")]
+  const suggestion = useQuery<Suggestion>(
+    workflow && number ? at("workflows", workflow, "suggestions", number) : null,
+    { live: false },
+  )
+  const evidence = suggestion.data?.evidence.sql
+  useEffect(() => {
+    if (!evidence) return
+    put({ text: evidence, from: "" })
+    run()
+  }, [evidence])
   const names = parametersOf(draft.text)
   const choose = (name: string) => {
     put({ from: "" })
-    refine({ query: name })
+    refine({ query: name, suggestion: undefined })
   }
   return (
     <div className="sql">
@@ -70,12 +83,21 @@ export default function Sql() {
           </If>
           {saved && draft.from === chosen && savedText !== draft.text && <span className="tag">changed</span>}
           {saved?.about && <span className="hint">{saved.about}</span>}
+          {evidence === draft.text && (
+            <span className="hint">
+              The evidence for{" "}
+              <a href={href(["workflows", workflow!], { tab: "suggestions", suggestion: number })}>
+                suggestion {number} of {workflow}
+              </a>
+            </span>
+          )}
           {chosen && !saved && queries.data && !queries.isBusy && (
             <span className="bad">There is no saved query {chosen}.</span>
           )}
         </div>
         {/* 403: a rule may permit the rows of single workflows, and not the saved queries. */}
         {queries.error?.status !== 403 && <ProblemNote problem={queries.error} />}
+        <ProblemNote problem={suggestion.error} />
         <form
           onSubmit={(event) => {
             event.preventDefault()

@@ -3,8 +3,8 @@
 import { Network, Plus } from "lucide-react"
 import { useState } from "react"
 import type { Page } from ".."
-import { at, post, send } from "../../api"
-import { count, duration, moment, ms } from "../../format"
+import { at, type Expected, post, send } from "../../api"
+import { between, count, duration, moment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { makeToken, useAgain } from "../../parts/again"
 import { attempt, coded, CopyButton, Dialog, Fact, Fold, ProblemNote, StatusMark } from "../../parts/basics"
@@ -27,6 +27,7 @@ export interface Member {
   gossip: string
   draining: boolean
   drained: boolean
+  expected_empty?: Expected | null
   version: string
   slots: number
   running: number | null
@@ -160,6 +161,7 @@ function MemberCard({ member, isAsked, onDone }: { member: Member; isAsked: bool
         <Fact name="Tasks / slots">
           {member.running ?? "?"} / {member.slots}
         </Fact>
+        {member.expected_empty && <Fact name="Expected empty">{between(member.expected_empty)}</Fact>}
         <Fact name="Behind">{member.lag_entries === null ? "–" : count(member.lag_entries)}</Fact>
         <Fact name="Round trip">{member.rtt_ms === null ? "–" : `${member.rtt_ms.toFixed(1)} ms`}</Fact>
         <Fact name="Gossip">{member.gossip}</Fact>

@@ -3,11 +3,11 @@
 import { GitFork } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
 import { at, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
-import { duration, fullMoment, moment, ms, shortId, words } from "../../format"
+import { between, duration, fullMoment, moment, ms, shortId, words } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { edgeLook, portTaken } from "../../graph/FlowEdge"
 import { portOf } from "../../graph/layout"
-import { useNow, useQuery } from "../../live"
+import { useEvery, useNow, useQuery } from "../../live"
 import { useReader } from "../../masks/Showing"
 import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
 import { JsonView } from "../../parts/JsonView"
@@ -29,7 +29,7 @@ import { byStep, criticalPath, isHeld, keyOf, replay, withPresent } from "./repl
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
-import { Why } from "./Why"
+import { AGAIN_MS, Why } from "./Why"
 
 const Origin = lazy(() => import("./moments/Origin"))
 
@@ -82,6 +82,7 @@ export function ExecutionPage({ id }: { id: string }) {
     reload,
   } = useQuery<Execution>(`${at("executions", id)}?steps=1`, { gap_ms: 400, by: reader.get })
   const isLive = !!execution && !ENDED.has(execution.status)
+  useEvery(reload, AGAIN_MS, isLive)
   const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
@@ -217,6 +218,13 @@ export function ExecutionPage({ id }: { id: string }) {
         <Fact name="Took">
           {duration((execution.finished_at ? ms(execution.finished_at) : now) - ms(execution.created_at))}
         </Fact>
+        {execution.expected_end && (
+          <Fact name="Expected end">
+            <span title="80 of 100 executions like this one end within that time">
+              {between(execution.expected_end, now)}
+            </span>
+          </Fact>
+        )}
         <Fact name="Steps">
           {execution.status === "completed"
             ? `${execution.steps_total}${skipped ? `, ${skipped} skipped` : ""}`

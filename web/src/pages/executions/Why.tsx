@@ -3,7 +3,7 @@
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
 import { at, ENDED, type Execution, get, type Json, post } from "../../api"
-import { useQuery } from "../../live"
+import { useEvery, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/Showing"
 import { attempt, Linked } from "../../parts/basics"
@@ -33,9 +33,15 @@ interface WhyAnswer {
   refused?: Refusal[] // not of nodes of an earlier release
 }
 
+/** A step becomes unusually long, and the expected end moves, without any event. */
+export const AGAIN_MS = 5000
+
 /** Also of one that has ended: its steps may have been refused something. With masks, unless `by` opens them. */
-export const useWhy = (id: string, by = get) =>
-  useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000, by }).data
+export function useWhy(id: string, by = get, isLive = false) {
+  const { data, reload } = useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000, by })
+  useEvery(reload, AGAIN_MS, isLive)
+  return data
+}
 
 /** The seconds until a retry: they stand in one text with its error. */
 const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
@@ -45,6 +51,7 @@ const OF_CONNECTIONS = new Set(["connection_failed", "connection_missing"])
 /** What holds an execution as a whole has no code. */
 const BY_BUDGET = /^the budgets? /
 export const isStopped = ({ code }: Reason) => code === "breakpoint"
+const runsAsUsual = ({ code, detail }: Reason) => code === "running" && !detail.longer_than
 const SHOWN = 4
 
 interface WhyProps {
@@ -70,7 +77,7 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
     <T,>(path: string, signal?: AbortSignal) => reader.get<T>(path, signal, COUNTDOWN),
     [reader],
   )
-  const data = useWhy(execution.id, isLive ? opening : get)
+  const data = useWhy(execution.id, isLive ? opening : get, isLive)
   const [isOpen, setOpen] = useState(false)
   const untold = data?.refused?.filter(({ text }) => !execution.error?.message.includes(text)) ?? []
   const refusals = untold.slice(0, SHOWN).map((refusal) => (
@@ -119,12 +126,13 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
     )
   }
   if (!isLive || !data) return onlyRefusals
-  const causes = data.reasons.filter(({ code }) => !FOLLOWS.has(code))
+  const causes = data.reasons
+    .filter(({ code }) => !FOLLOWS.has(code))
+    .sort((one, other) => +runsAsUsual(one) - +runsAsUsual(other))
   const others = data.reasons.length + data.more - causes.length
   const hidden = others + Math.max(0, causes.length - SHOWN)
   const shown = isOpen ? data.reasons : causes.slice(0, SHOWN)
-  if (causes.every(({ code }) => code === "running") && !isOpen && execution.status === "running")
-    return onlyRefusals
+  if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyRefusals
   return (
     <div className="why" role="status" aria-label="Why it waits">
       <CircleHelp size={16} aria-hidden="true" />

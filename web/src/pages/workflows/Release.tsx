@@ -1,14 +1,12 @@
 /** A release: its steps, both versions side by side, and what it waits for. */
 
 import { Pause, Play, Undo2 } from "lucide-react"
-import { count, duration, moment, ms } from "../../format"
+import { count, duration, moment, ms, sentence } from "../../format"
 import { coded, StatusMark } from "../../parts/basics"
 import { LIVE, type Move, percent, type Release, type Side } from "../../releases/labels"
 import { refine } from "../../route"
 import { If, nameOf } from "../../session"
 import type { Ask } from "./Moving"
-
-const sentence = (text: string) => text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
 export function ReleaseCard({ release, moves, ask }: { release: Release; moves: Move[]; ask: Ask }) {
   const { label, status, steps, step, share, ended_at: ended } = release
@@ -34,7 +32,9 @@ export function ReleaseCard({ release, moves, ask }: { release: Release; moves: 
         <div className="actions">
           <button
             className="quiet"
-            onClick={() => refine({ version: `${release.new.version}`, against: `${release.old.version}` })}
+            onClick={() =>
+              refine({ tab: undefined, version: `${release.new.version}`, against: `${release.old.version}` })
+            }
           >
             What has changed
           </button>

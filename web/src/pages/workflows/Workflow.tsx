@@ -8,13 +8,13 @@ import { Changes } from "../../parts/Changes"
 import { Findings, marksOf, StepFindings } from "../../parts/Findings"
 import { useValidation } from "../../parts/useValidation"
 import { Canvas } from "../../graph/Canvas"
-import { useNow, useQuery } from "../../live"
+import { useEvery, useNow, useQuery } from "../../live"
 import { Bars, type Statistics, sum } from "../../parts/Bars"
-import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
+import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
 import { go, href, refine, useRoute } from "../../route"
-import { If } from "../../session"
+import { If, useMay } from "../../session"
 import { difference, edgeKey, lookOf, told } from "../../parts/difference"
 import { StartDialog } from "../../parts/StartDialog"
 import { labelOf, type Labels, LIVE, underWay, versionAt } from "../../releases/labels"
@@ -24,9 +24,11 @@ import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrate"
 import { type Asked, Moving } from "./Moving"
 import { ReleaseCard } from "./Release"
 import { ReplayDialog } from "./ReplayDialog"
+import type { Suggested } from "./suggestions/shapes"
 import { drawnWay, type Way, WayTable } from "./Way"
 
 const MadeFrom = lazy(() => import("./MadeFrom"))
+const Suggestions = lazy(() => import("./suggestions/Suggestions"))
 
 export function WorkflowPage({ id }: { id: string }) {
   const { query } = useRoute()
@@ -49,11 +51,12 @@ export function WorkflowPage({ id }: { id: string }) {
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
   const [asked, ask] = useState<Asked>()
   const isReleasing = !!known && !!underWay(known)
-  useEffect(() => {
-    if (!isReleasing) return
-    const timer = setInterval(() => document.hidden || reload(), 3000) // what it waits for changes with time alone
-    return () => clearInterval(timer)
-  }, [isReleasing, reload])
+  useEvery(reload, 3000, isReleasing) // for what it waits for
+  const hasTabs = useMay("executions:read")
+  const tab = hasTabs && query.get("tab") === "suggestions" ? "suggestions" : "versions"
+  const suggested = useQuery<Suggested>(hasTabs && workflow ? `${path}/suggestions` : null, {
+    gap_ms: tab === "suggestions" ? 500 : 5000,
+  })
   const toRelease = Number(query.get("release")) // the editor leads here
   useEffect(() => {
     if (!toRelease) return
@@ -94,8 +97,10 @@ export function WorkflowPage({ id }: { id: string }) {
   const isLive = workflow.version === workflow.live_version
   const hasOthers = !!versions && versions.versions.length > 1
   const release = known && releaseShown(known, version)
+  const tried = tab === "suggestions" && suggested.data?.trying // it knows what a promise still needs
+  const open = suggested.data?.suggestions.length
   return (
-    <div className="page fixed execution workflow">
+    <div className={`page execution workflow ${tab === "versions" ? "fixed" : ""}`}>
       <header className="top">
         <div>
           <a className="crumb" href={href(["workflows"])}>
@@ -147,65 +152,101 @@ export function WorkflowPage({ id }: { id: string }) {
       <Lately id={id} />
       {/* 409: some members know no labels yet. */}
       {unknown?.status !== 409 && <ProblemNote problem={unknown} />}
-      {release && <ReleaseCard release={release} moves={known.moves} ask={ask} />}
-      <div className="split">
-        <section className="stage" aria-label="Graph">
-          <div className="canvas">
-            <Canvas
-              key={`${workflow.version} ${against}`}
-              definition={shown}
-              chosen={step}
-              onChoose={(next) => refine({ step: next })}
-              look={(one) => ({ ...(changed ? lookOf(changed, one) : drawn?.look(one)), ...marks.get(one) })}
-              edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? drawn?.edgeClass(edge) ?? ""}
-            />
-          </div>
-          {way && drawn && <WayTable way={way} only={only} onChoose={(name) => refine({ class: name })} />}
-          {!changed && verdict && verdict.faults.length + verdict.warnings.length > 0 && (
-            <div className="verdict" role="status" aria-label="What the node says about it">
-              <Findings verdict={verdict} onChoose={(next) => refine({ step: next })} />
-            </div>
-          )}
-          {changed && (
-            <div className="below">
-              <div className="pane" tabIndex={0} role="region" aria-label="Changes">
-                <h3 aria-level={2}>
-                  Version {against} → {workflow.version}: {told(changed)}
-                </h3>
-                <Changes of={changed} />
-              </div>
-            </div>
-          )}
-        </section>
-        <aside className={`panel ${node ? "" : "beside"}`} aria-label="Labels and versions">
-          {node ? (
-            <>
-              <header>
-                <h2>{node.id}</h2>
-                <button className="quiet" onClick={() => refine({ step: undefined })}>
-                  Versions
-                </button>
-              </header>
-              <p className="line hint">{node.type}</p>
-              <StepFindings verdict={verdict} step={node.id} />
-              <JsonView
-                value={{ ...node.data, ...(node.policy ? { policy: node.policy } : {}) }}
-                name="definition"
-                open={3}
+      {release && (
+        <ReleaseCard
+          release={
+            tried && tried.to_version === release.new.version
+              ? { ...release, waits_for: tried.waits_for }
+              : release
+          }
+          moves={known.moves}
+          ask={ask}
+        />
+      )}
+      {hasTabs && (
+        <Tabs
+          tabs={[
+            ["versions", "Versions"],
+            ["suggestions", <>Suggestions {!!open && <span className="tag">{open}</span>}</>],
+          ]}
+          chosen={tab}
+          onChoose={(next) =>
+            go(["workflows", id], { tab: next === "versions" ? "" : next }, { replace: true })
+          }
+          label="About this workflow"
+        />
+      )}
+      {tab === "suggestions" ? (
+        <Suspense>
+          <Suggestions id={id} asked={suggested} known={known} />
+        </Suspense>
+      ) : (
+        <div
+          className="split"
+          role={hasTabs ? "tabpanel" : undefined}
+          aria-label={hasTabs ? "Graph and versions" : undefined}
+        >
+          <section className="stage" aria-label="Graph">
+            <div className="canvas">
+              <Canvas
+                key={`${workflow.version} ${against}`}
+                definition={shown}
+                chosen={step}
+                onChoose={(next) => refine({ step: next })}
+                look={(one) => ({
+                  ...(changed ? lookOf(changed, one) : drawn?.look(one)),
+                  ...marks.get(one),
+                })}
+                edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? drawn?.edgeClass(edge) ?? ""}
               />
-            </>
-          ) : (
-            <>
-              {known && <LabelList known={known} shown={workflow.version} ask={ask} />}
-              <VersionList newest={versions} known={known} shown={workflow} against={against} />
-              {use && <UseList use={use} onMove={hasOthers ? () => setDialog("migrate") : undefined} />}
-              <MigrationList id={id} />
-              {known && <MoveList known={known} />}
-              <Recent id={id} />
-            </>
-          )}
-        </aside>
-      </div>
+            </div>
+            {way && drawn && <WayTable way={way} only={only} onChoose={(name) => refine({ class: name })} />}
+            {!changed && verdict && verdict.faults.length + verdict.warnings.length > 0 && (
+              <div className="verdict" role="status" aria-label="What the node says about it">
+                <Findings verdict={verdict} onChoose={(next) => refine({ step: next })} />
+              </div>
+            )}
+            {changed && (
+              <div className="below">
+                <div className="pane" tabIndex={0} role="region" aria-label="Changes">
+                  <h3 aria-level={2}>
+                    Version {against} → {workflow.version}: {told(changed)}
+                  </h3>
+                  <Changes of={changed} />
+                </div>
+              </div>
+            )}
+          </section>
+          <aside className={`panel ${node ? "" : "beside"}`} aria-label="Labels and versions">
+            {node ? (
+              <>
+                <header>
+                  <h2>{node.id}</h2>
+                  <button className="quiet" onClick={() => refine({ step: undefined })}>
+                    Versions
+                  </button>
+                </header>
+                <p className="line hint">{node.type}</p>
+                <StepFindings verdict={verdict} step={node.id} />
+                <JsonView
+                  value={{ ...node.data, ...(node.policy ? { policy: node.policy } : {}) }}
+                  name="definition"
+                  open={3}
+                />
+              </>
+            ) : (
+              <>
+                {known && <LabelList known={known} shown={workflow.version} ask={ask} />}
+                <VersionList newest={versions} known={known} shown={workflow} against={against} />
+                {use && <UseList use={use} onMove={hasOthers ? () => setDialog("migrate") : undefined} />}
+                <MigrationList id={id} />
+                {known && <MoveList known={known} />}
+                <Recent id={id} />
+              </>
+            )}
+          </aside>
+        </div>
+      )}
       {dialog === "start" && data && (
         <StartDialog workflow={workflow} pin={version} onClose={() => setDialog(undefined)} />
       )}

@@ -1,0 +1,50 @@
+/** Suggestions in words. Pure. */
+
+import { count, several } from "../../../format"
+import { coded } from "../../../parts/coded"
+import type { Kind, Plan, Suggested } from "./shapes"
+
+/** `1, 2 and 4` */
+export const listed = (parts: (number | string)[]) =>
+  [parts.slice(0, -1).join(", "), parts.at(-1)].filter(Boolean).join(" and ")
+
+export const named = (numbers: number[]) => `suggestion${numbers.length === 1 ? "" : "s"} ${listed(numbers)}`
+
+/** A text of the node, which writes an arrow as a terminal has it. */
+export const shown = (text: string) =>
+  coded(text).map((part) => (typeof part === "string" ? part.replaceAll(" -> ", " → ") : part))
+
+export const promised = (text: string) => shown(text.replace(/ for [\d.]+ %$/, "$& of executions"))
+
+const UNITS: [seconds: number, name: string][] = [
+  [86_400, "day"],
+  [3600, "hour"],
+  [60, "minute"],
+]
+
+/** An estimate, in the biggest unit of which it has two. */
+export function roughly(seconds: number): string {
+  const [size, name] = UNITS.find(([size]) => seconds >= 2 * size) ?? [1, "second"]
+  return several(Math.max(1, Math.round(seconds / size)), name)
+}
+
+export function toldTime({ takes_s, executions_a_day: rate }: Plan): string {
+  if (takes_s === null) return "Nobody can say how long it takes: nothing has started this workflow lately."
+  const daily = rate < 1 ? "less than one execution" : several(Math.round(rate), "execution")
+  return `It takes at least ${roughly(takes_s)}, at ${daily} a day.`
+}
+
+export const toldRecord = (kind: Kind | undefined) =>
+  kind?.tried ? `${count(kind.kept)} of ${several(kind.tried, "promise")} kept` : "none has been tried lately"
+
+export function whyNone(of: Suggested): [title: string, text: string] {
+  const { version, executions, executions_min: least } = of
+  if (!of.looked_at) return ["Nothing to suggest yet", `The rules have not looked at version ${version}.`]
+  const has = `${executions ? several(executions, "execution") : "no executions"} in the last 14 days`
+  if (executions < least)
+    return [
+      "Nothing to suggest yet",
+      `Version ${version} has had ${has}. The rules need ${count(least)} at least, and most of them some hundreds.`,
+    ]
+  return ["Nothing to suggest", `Version ${version} has had ${has}, and they speak for no change.`]
+}
