@@ -20,6 +20,12 @@ T = TypeVar("T")
 _LIST: Final = "list"
 _AS_TYPED: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}
 """Fields of a body that are not called as their option is."""
+_BOUNDS: Final = {
+    r"expected `\w+` <= (\S+?)(\.0)?$": r"at most \1",
+    r"expected `\w+` >= (\S+?)(\.0)?$": r"at least \1",
+    r"expected `array` of length <= (\d+)": r"at most \1 of them",
+    r"expected `str` of length <= (\d+)": r"at most \1 characters",
+}
 
 
 class _Optimize(Group):
@@ -87,6 +93,8 @@ def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any,
         error.detail = one_line(error.detail)
         if error.code == "invalid_value" and (field := re.match(r"(\w+)(\[\d+\])?:", error.detail)):
             error.detail = _AS_TYPED.get(field[1], f"--{field[1]}") + error.detail[field.end() - 1 :]
+            for bound, words in _BOUNDS.items():
+                error.detail = re.sub(bound, words, error.detail)
             error.problems, error.what_to_do = [], ""
         elif error.code == "not_found":
             is_of_number = "suggestion" in error.detail

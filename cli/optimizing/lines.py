@@ -71,8 +71,8 @@ def _remarks(suggestion: Answer, found: Answer) -> Iterator[tuple[str, str]]:
         yield "state", "is being tried" if suggestion["state"] == "trying" else "waits to be tried"
     yield from (("costs", each) for each in suggestion["costs"])
     yield from (("could differ", each) for each in suggestion["could_differ"])
-    if found["auto"]["on"] and suggestion["needs_person"]:
-        yield "not by auto", suggestion["needs_person"]
+    if found["auto"]["on"] and (why := suggestion["needs_person"]):
+        yield "not by auto", "for what could differ" if why in suggestion["could_differ"] else why
     for kind in found["kinds"]:
         if kind["kind"] == suggestion["kind"] and kind["kept"] < kind["tried"]:
             yield "record", record_text(kind)

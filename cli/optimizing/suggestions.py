@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import sys
 from typing import Final
 
 import click
@@ -39,8 +40,11 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
 
     async def question(client: Client) -> Answer:
         found = await client.optimizing.suggestions(workflow)
-        if found["missing"] or not (look or found["is_stale"]):
+        is_empty = not found["suggestions"]  # what has just ended makes nothing stale yet
+        if found["missing"] or not (look or found["is_stale"] or is_empty):
             return found
+        if sys.stderr.isatty():
+            note(f"looking at the executions of {workflow}@{found['version']} …")
         try:
             return await client.optimizing.look(workflow)
         except ApiError as error:
@@ -72,7 +76,7 @@ def _print_all(found: Answer) -> None:
     if found["outcomes"]:
         say("")
         lines.print_outcomes(found["outcomes"])
-    if found["suggestions"] or found["outcomes"]:
+    if found["suggestions"]:
         note("")
     for kind in found["kinds"]:
         if kind["is_hidden"]:
@@ -90,7 +94,8 @@ def _tell_why_none(found: Answer) -> None:
     name, count = f"{found['id']}@{found['version']}", found["executions"]
     has = f"{counted(count, 'execution')} in the last 14 days"
     if not count:
-        note(f"nothing to suggest yet: no execution of {name} has ended in the last 14 days")
+        note(f"nothing to suggest yet: no execution of {name} is known from the last 14 days")
+        note("one that has just ended takes some seconds to count")
         if not found["outcomes"]:
             note(f"start one with: thaiyyal-node run --id {shlex.quote(found['id'])}")
     elif count < found["executions_min"]:
@@ -138,6 +143,14 @@ def show_command(
 
 def _print_one(found: Answer) -> None:
     id, number = found["id"], found["number"]
+    why = (
+        "yes, for what could differ"
+        if found["needs_person"] in found["could_differ"]
+        else found["needs_person"]
+    )
+    of_earlier = (
+        "" if (version := found["evidence"]["version"]) == found["version"] else f" (of version {version})"
+    )
     lines.say_beside("", f"{id}@{found['version']}, suggestion {number}: {found['title']}", "bold")
     print_lines(change_lines(difference(as_received(found["before"]), as_received(found["after"]))))
     say("")
@@ -146,8 +159,8 @@ def _print_one(found: Answer) -> None:
         ("assumes", found["assumes"]),
         ("could differ", found["could_differ"]),
         ("costs", found["costs"] or ["nothing that is known"]),
-        ("needs a person", [found["needs_person"] or "no: it changes no result, so `auto` may try it"]),
-        ("evidence", [found["evidence"]["text"]]),
+        ("needs a person", [why or "no: it changes no result, so `auto` may try it"]),
+        ("evidence", [found["evidence"]["text"] + of_earlier]),
     ):
         for at, sentence in enumerate(sentences):
             lines.say_beside(f"{'' if at else label:<17}", sentence)

@@ -68,7 +68,7 @@ def try_command(
         if as_json:
             note(one_line(line))
         else:
-            lines.say_beside("", line)
+            lines.say_beside("warning: " * line.startswith("warning: "), line.removeprefix("warning: "))
     if dry_run:
         return
     begun = asked(
@@ -94,7 +94,8 @@ def _plan_lines(plan: Answer) -> list[str]:
     )
     steps = ", ".join([f"{step:g}" for step in plan["steps"]])
     return [
-        f"{plan['id']}: {rounds}, on {steps} % of the starts, each for {seconds_text(plan['every_s'])} or more",
+        f"to be tried: {rounds}",
+        f"on {steps} % of the starts of {plan['id']}, each step for {seconds_text(plan['every_s'])} or more",
         plan["text"],
         *(f"warning: {each}" for each in plan["warnings"]),
     ]
@@ -111,7 +112,7 @@ async def _follow(client: Client, workflow: str, numbers: tuple[int, ...]) -> An
         if trying["to_version"] and stood != (stood := (trying["to_version"], trying["share"])):
             move = f"{trying['from_version']} → {trying['to_version']} for {trying['share']:g} %"
             note(f"trying {lines.numbers_text(trying['numbers'])}  {move}")
-        if waited != (waited := re.sub(r"[0-9.,]+", "", trying["waits_for"])):
+        if waited != (waited := re.sub(r"[0-9]+", "", trying["waits_for"].partition(":")[0])):
             note(one_line(f"  waits for {trying['waits_for']}"))
         await asyncio.sleep(_LOOK_S)
 

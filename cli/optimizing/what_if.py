@@ -75,7 +75,7 @@ def what_if_command(
     if as_json:
         print_json(found)
     else:
-        _print(found)
+        _print(found, _change_text(file, **change))
     tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
@@ -86,13 +86,36 @@ def _definition(file: str) -> str:
     return source.json
 
 
-def _print(found: Answer) -> None:
+def _change_text(
+    file: str | None,
+    *,
+    suggestion: int | None,
+    workers: int | None,
+    slots: int | None,
+    rate: float | None,
+    **_: Any,
+) -> str:
+    parts = [
+        workers and counted(workers, "worker"),
+        slots and f"{counted(slots, 'slot')} on each worker",
+        rate and f"{rate:g} times the starts",
+        suggestion and f"suggestion {suggestion}",
+        file and f"the definition in {'standard input' if file == '-' else file}",
+    ]
+    said = ", ".join([str(each) for each in parts if each])
+    return said or "nothing is changed; name --workers, --slots, --rate, --patch or a suggestion"
+
+
+def _print(found: Answer, change: str) -> None:
     if found["recorded"] is not None:
         of_all = f" of {found['executions_all']:,}" if found["executions_all"] > found["executions"] else ""
         which = f"{counted(found['executions'], 'execution')}{of_all} {period_text(found['since'], found['until'])}"
         say_beside("", f"{found['id']}@{found['version']}: {which}", "bold")
         if found["workers"]:
-            say(f"on {counted(found['workers'], 'worker')} with {counted(found['slots'], 'slot')} in all")
+            say(
+                f"they ran on {counted(found['workers'], 'worker')} with {counted(found['slots'], 'slot')} in all"
+            )
+        say_beside("what if: ", change)
         say("")
         _print_figures(found)
         say("")

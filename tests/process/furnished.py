@@ -190,6 +190,7 @@ class Story:
             self.analytics,
             self.access,
             self.cost,
+            self.optimizing,
             self.cluster,
         ):
             chapter()
@@ -504,6 +505,25 @@ class Story:
         assert (changed["warn"], changed["notify"]) == (None, "double")
         do("deleteBudget", id=f"{self.tenant}:day:buys")
 
+    def optimizing(self) -> None:
+        do, retry = self.do, {"max_attempts": 3, "initial_interval_s": 0.001}
+        each = step("each", "for_each", items=[*"abc" * 10], max_concurrency=30, tolerated_failures=30)
+        ask = step("ask", "t.refused", {"policy": {"retry": retry}}, code="no_{{ item }}")
+        do("registerWorkflow", id="hopeless", workflow=flow(each, ask, edges="each.item>ask"))
+        for _ in range(2):
+            self.start("hopeless", "completed")
+        now = datetime.now(UTC)
+        self.until(
+            "/v1/analytics/workflows", lambda found: datetime.fromisoformat(found["complete_until"]) >= now
+        )
+        assert len(self.owner.route("lookForSuggestions", id="hopeless").sure()["suggestions"]) >= 3
+        do("setSuggestionsAuto", id="buys", on=True)
+        do("setSuggestionsAuto", id="buys", on=False)
+        do("declineSuggestion", id="hopeless", number=1, reason="it is mended soon")
+        do("trySuggestions", id="hopeless", numbers=[2], steps=[50], every_s=3600, reason="to see")
+        do("rollBackWorkflow", id="hopeless")
+        self.until("/v1/workflows/hopeless/suggestions", lambda found: found["trying"] is None)
+
     def cluster(self) -> None:
         def do(name: str, /, **given: Any) -> Any:
             return self.do(name, self.chief, **given)
@@ -542,6 +562,7 @@ def furnished(folder: Path) -> Iterator[World]:
     stores.write_text(json.dumps({"file": {"folder": str(folder / "{tenant}")}}))
     options = (*node_options(folder), "--load", "tests.process.logging_steps", "--secret-stores", str(stores))
     options += ("--load", "tests.features.cost.metering_steps")
+    options += ("--load", "tests.features.optimizing.refused_steps")
     with (
         ThreadingHTTPServer(("127.0.0.1", 0), _Service) as service,
         node(folder / "node", *options, "--limit", "breaker_calls_min=1") as running,

@@ -59,7 +59,7 @@ def of_types(**fields: str) -> set[str]:
 
 FRESH = ("AnalyticsAnomalies", "AnalyticsComparison", "AnalyticsPaths", "AnalyticsTime", "AnalyticsVoter")
 FRESH += ("AnalyticsWorkflows", "Goal", "GoalConnection", "SqlAnswer")
-FRESH += ("CostNodeSizes", "CostTables")
+FRESH += ("CostNodeSizes", "CostTables", "WhatIf")
 MOVING = of_types(
     **dict.fromkeys(FRESH, "completeUntil"),
     CostSizes="since completeUntil",
@@ -76,6 +76,8 @@ MOVING = of_types(
     RulesPlan="since calls",
     Statistics="since",
     Status="uptimeS engine leader raft",
+    Suggestions="lookedAt",
+    SuggestionsPlan="text executionsADay takesS",
     Why="text",
     WhyReason="text",
 )
@@ -163,6 +165,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("identity", {"workflow": "double", "step": "times"}),
         ("logs", {"id": ids["failed"]}),
         ("lookAtStep", trial),
+        ("lookForSuggestions", {"id": "greets"}),
         ("marks", {"workflow": "calls"}),
         ("migration", {"id": "waits", "migration": ids["migration"]}),
         ("migrations", {"id": "waits"}),
@@ -176,6 +179,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
             "planRules",
             {"text": 'forbid (principal, action == Action::"executions:start", resource);', "days": 1e-6},
         ),
+        ("planSuggestions", {"id": "hopeless", "numbers": [3], "steps": [10, 50.5]}),
         ("previewSchedule", {"when": {"cron": "0 2 29 2 *"}, "count": 2}),
         *(("question", {"id": ids[each], "step": "boss"}) for each in ("asks", "approved")),
         ("renameSteps", {"workflow": waits(), "steps": {"then": "after_that"}}),
@@ -186,6 +190,8 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("searchPerson", {"subject": EMAIL}),
         ("statistics", {"window_s": 86400, "parts": 2}),
         ("stepTypes", {"packages": f"desk-{story.tenant}==1.0.0"}),
+        ("suggestion", {"id": "hopeless", "number": 3}),
+        ("suggestions", {"id": "hopeless"}),
         ("template", {"catalogue": "team", "name": "greeting"}),
         ("template", {"catalogue": "-", "name": "orders-to-sheet"}),
         ("templates", {"catalogue": "team"}),
@@ -194,6 +200,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("tryMigration", {"id": "waits", "from": 2, "to": 1}),
         ("validateWorkflow", {"workflow": {"language": 2, "nodes": [{"id": "a", "type": "none"}]}}),
         ("value", {"key": "k/a"}),
+        ("whatIf", {"id": "hopeless", "workers": 2, "rate": 1.5, "suggestion": 3}),
         ("workflow", {"id": "greets"}),
         ("workflowData", {"id": "marked"}),
         ("workflowLabels", {"id": "rolling"}),

@@ -21,13 +21,12 @@ from node.api.release_terms import ByKey, Every, JudgedMin, Shares, terms_of
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
-from node.api.tables import asked
 from node.api.workflow_names import workflow_id_of
 from node.coordinator.state.levels import OPTIMIZING_LEVEL
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
 from node.features.optimizing import questions as q
 from node.features.optimizing import render
-from node.features.optimizing.paper.inquiries import WhatIf
+from node.features.optimizing.paper import asking
 from node.features.optimizing.paper.outcome import Change, paper_rate_max, paper_slots_max, paper_workers_max
 from node.features.optimizing.rows import TRYING_S, tried_at_once_max
 from node.features.optimizing.schemas import SCHEMAS
@@ -225,7 +224,7 @@ async def what_if(call: Call) -> AnyReply:
     elif fields.workflow:
         definition = await _valid(call, bytes(fields.workflow))
     change, now = Change(fields.workers, fields.slots, fields.rate, definition), time.time()
-    found = await asked(call, WhatIf(id, live.version, live.payload, now - fields.last_s, now, change))
+    found = await asking.what_if(call, id, live.version, live.payload, now - fields.last_s, now, change)
     return Reply(as_json(render.what_if_object(id, live.version, found)))
 
 

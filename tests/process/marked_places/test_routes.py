@@ -203,6 +203,8 @@ getCostSizes getCostNodeSizes listCatalogues getCatalogue getCatalogueFile addCa
 putCataloguePart listTemplates getTemplate useTemplate listMadeWorkflows getWorkflowTemplate updateFromTemplate
 addBreakpoint listBreakpoints getBreakpoint extendBreakpoint removeBreakpoint
 importWorkflow getDrawnSample findSecrets
+getSuggestions lookForSuggestions getSuggestion planSuggestions trySuggestions declineSuggestion setSuggestionsAuto
+askWhatIf
 """
 ROUTES = {route.name: route for route in routes()}
 

@@ -1,0 +1,189 @@
+"""`thaiyyal-node optimize`, against a node in this process."""
+
+import asyncio
+import json
+import subprocess
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from cli.main import _run
+from cli.optimizing import trying as trying_command
+from node.features.optimizing.looking import used_of
+from node.features.optimizing.rows import Seen
+from node.features.optimizing.state import NoteLook
+from node.features.optimizing.suggestion import Evidence
+from tests.decisions_rig import deciding, token
+from tests.features.optimizing.paper_rig import held
+from tests.features.optimizing.rig import SINCE
+from tests.features.optimizing.trying_rig import KEY, WRITE, found, order, trying
+
+QUICK = ("--steps", "30%,60%", "--every", "1m", "--min", "10")
+
+
+@pytest.fixture
+async def rig(tmp_path):
+    async with trying(tmp_path) as rig:
+        yield rig
+
+
+@pytest.fixture
+def typed(capsys, monkeypatch, tmp_path):
+    """Gives (status, standard output, standard error). `columns`: of a terminal."""
+    monkeypatch.setenv("THAIYYAL_API_TOKEN", token("art", "authors"))
+    monkeypatch.setenv("NO_COLOR", "1")
+    monkeypatch.chdir(tmp_path)
+
+    async def run(node, *words, columns=0):
+        monkeypatch.setenv("THAIYYAL_NODE", node.address)
+        monkeypatch.setenv("COLUMNS", str(columns or 80))
+        monkeypatch.setenv("TTY_COMPATIBLE", "0")
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: bool(columns))
+        return await asyncio.to_thread(_run, ["optimize", *words]), *capsys.readouterr()
+
+    return run
+
+
+async def listed(rig, *suggestions):
+    """As a look that is not stale."""
+    seen = Seen(1, used_of(rig.leader.state, KEY, rig.leader.cluster_clock.now())[0], 1000, 1.0)
+    await rig.leader.propose(NoteLook(KEY, seen, list(suggestions), []))
+
+
+async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig, typed):
+    await listed(rig, found("a", costs=("3 % more calls to the service that it asks",)), found("b"))
+    status, out, err = await typed(rig.node, "order")
+    assert (status, out.splitlines()) == (
+        0,
+        [
+            "#  CHANGE                    PROMISES (90 %)  EVIDENCE",
+            "1  a: policy.timeout_s -> 4  -0.5 s           seen",
+            "     costs: 3 % more calls to the service that it asks",
+            "2  b: policy.timeout_s -> 4  -0.5 s           seen",
+        ],
+    )
+    assert "thaiyyal-node optimize show order 1" in err
+    narrow = (await typed(rig.node, "order", columns=45))[1]
+    assert max(map(len, narrow.splitlines())) <= 45
+    assert "   promises (90 %)  -0.5 s\n" in narrow
+    assert json.loads((await typed(rig.node, "--json", "order"))[1])["suggestions"][1]["number"] == 2
+
+
+async def test_an_empty_list_says_why(rig, typed):
+    for count, says in (
+        (0, "no execution of order@1 has ended"),
+        (3, "need 20 at least"),
+        (30, "by its 33 executions"),
+    ):
+        if count:
+            await rig.run(count)
+            rig.wait(10)
+        status, out, err = await typed(rig.node, "order")
+        assert (status, says in err) == (0, True), out + err
+
+
+async def test_without_analytics_it_says_what_is_missing(tmp_path, typed):
+    async with deciding(tmp_path) as node, node.client("art", "authors") as art:
+        await art.register_workflow(order(), workflow_id="order")
+        status, _, err = await typed(node, "order")
+    assert (status, "need the tables of analytics" in err) == (4, True)
+
+
+@pytest.mark.parametrize("sql", ["SELECT 'a b' AS n", "SELECT '$HOME `x` \\ \"it''s\"!'\nAS n"])
+async def test_show_has_the_diff_and_a_query_that_a_shell_hands_on_as_it_is(rig, typed, sql):
+    evidence = Evidence("seen\x1b[2J", sql, ("n",), '[["\\u001b[2J"]]', 1)
+    await rig.find(replace(found("a", assumes=("it stays so",), could_differ=("prices",)), evidence=evidence))
+    _, out, _ = await typed(rig.node, "show", "order", "1")
+    for part in (
+        '+ step a, policy: {"timeout_s": 4}',
+        "assumes          it stays so",
+        "could differ     prices",
+    ):
+        assert part in out
+    assert "\x1b" not in out
+    pasted = out.partition("thaiyyal-node analytics sql ")[2].partition("\n\n")[0]
+    assert subprocess.check_output(["sh", "-c", f"printf %s {pasted}"], text=True) == sql
+
+
+async def test_a_patch_is_all_that_standard_output_has(rig, typed, tmp_path):
+    await rig.find(found("a"))
+    (tmp_path / "mine.json").write_text(json.dumps(order(), indent=1))
+    _, out, _ = await typed(rig.node, "show", "order", "1", "--patch", "mine.json")
+    subprocess.run(["git", "apply"], input=out.encode(), check=True)
+    assert (
+        json.loads((tmp_path / "mine.json").read_text()) == (await rig.calls.suggestion("order", 1))["after"]
+    )
+
+
+@pytest.mark.parametrize(("seconds", "status", "says"), [(0.45, 0, "kept"), (3, 1, "worse")])
+async def test_try_says_how_long_it_takes_and_is_followed_to_its_end(
+    rig, typed, monkeypatch, seconds, status, says
+):
+    monkeypatch.setattr(trying_command, "_LOOK_S", 0.02)
+    await rig.find(found("a"))
+    await rig.run(20)
+    rig.wait(60)
+    assert "it takes at least" in (await typed(rig.node, "try", "order", "1", "--dry-run"))[1]
+    assert rig.book.trying is None
+    following = asyncio.create_task(typed(rig.node, "try", "order", "1", *QUICK, "--follow"))
+    while not following.done() and not (rig.book.trying and rig.book.trying.release):
+        await asyncio.wait([following], timeout=0.01)
+    await rig.to_the_end(a=seconds)
+    ended, out, err = await following
+    assert (ended, f"   {says} " in out, "1 → 2 for 30 %" in err) == (status, True, True), out + err
+
+
+async def test_try_waits_where_others_have_to_agree(rig, typed):
+    await rig.find(found("a"))
+    await rig.rules(f'@id("two") @agree("1 of finance") forbid (principal, {WRITE}, resource);')
+    status, out, _ = await typed(rig.node, "try", "order", "1")
+    assert (status, "to be tried: 1" in out, rig.book.trying) == (7, True, None)
+
+
+async def test_no_and_auto_are_in_the_list_afterwards(rig, typed):
+    await listed(rig, found("a"), found("b", needs_person="its failure is caught"))
+    assert "declined 1" in (await typed(rig.node, "no", "order", "1", "--reason", "month\x1b[2J end"))[2]
+    assert "needs a person: its failure is caught" in (await typed(rig.node, "auto", "order", "on"))[1]
+    _, out, err = await typed(rig.node, "order")
+    assert ("by jwt:art: month [2J end" in out, "auto is on" in err) == (True, True)
+    assert (await typed(rig.node, "auto", "order", "off"))[1] == "order: auto is off\n"
+
+
+async def test_what_if_shows_what_happened_beside_what_would(rig, typed, tmp_path):
+    began = rig.leader.cluster_clock.now() - 3600 - SINCE
+    for at in range(40):
+        rig.tables.history.add(("a", 0.0, {"node": "n1"}), ("b", 1.0, held(1.0)), at=began + 10 * at)
+    status, out, _ = await typed(
+        rig.node, "what-if", "order", "--slots", "2", "--rate", "x0.5", "--last", "2h"
+    )
+    assert status == 0
+    for part in (
+        "order@1: 40 executions",
+        "what if: 2 slots on each worker, 0.5 times the starts",
+        "WHAT IF",
+    ):
+        assert part in out
+    assert "No answer" in (await typed(rig.node, "what-if", "order", "--last", "10m"))[1]
+    (tmp_path / "new.yaml").write_text("language: 2\nnodes: []\nedges: [{source: a, target: none}]\n")
+    assert "workflow_invalid" in (await typed(rig.node, "what-if", "order", "--patch", "new.yaml"))[2]
+
+
+async def test_a_workflow_may_be_called_as_a_command_and_mistakes_are_named(rig, typed):
+    await rig.art.register_workflow(order(), workflow_id="show")
+    for words, status, says in (
+        ("list show", 0, "no execution of show@1"),
+        ("-- show", 0, "no execution of show@1"),
+        ("show", 2, "optimize list show"),
+        ("shwo order 1", 2, "Did you mean 'show'?"),
+        ("order try 1", 2, "optimize try order 1"),
+        ("order@1", 2, "write order"),
+        ("none", 4, "workflows list"),
+        ("show order 9", 4, "no suggestion 9"),
+        ("what-if order --rate twice", 2, "as in x2"),
+        ("what-if order --rate x200", 4, "--rate: at most 100 "),
+        ("what-if order 1 --patch a.json", 2, "not both"),
+        ("try order 1 --every 9d", 4, "--every: 3 steps would take 27 days"),
+    ):
+        ended, _, err = await typed(rig.node, *words.split())
+        assert (ended, says in err) == (status, True), f"{words}: {err}"
