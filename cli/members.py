@@ -56,7 +56,7 @@ def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ..
 def detail_text(member: Member) -> str:
     """Of a node that drains, also when it is expected to be empty."""
     empty = member.expected_empty
-    expected = empty and f"expected to be empty {range_text(empty.earliest, empty.latest)}"
+    expected = f"expected to be empty {range_text(empty.earliest, empty.latest)}" if empty else ""
     return "; ".join(filter(None, (member.detail, expected)))
 
 

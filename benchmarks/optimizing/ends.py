@@ -30,7 +30,7 @@ WITHIN: Final = (0.75, 0.85)
 TOLD_MIN: Final = 0.8
 """Of the reads: a range that is hardly ever given would be easy to keep."""
 READS_MIN: Final = 400
-READ_EVERY_S: Final = 2.0
+READ_EVERY_S: Final = 3.0
 QUARTERS: Final = ("night", "morning", "afternoon", "evening")
 
 Json = dict[str, Any]

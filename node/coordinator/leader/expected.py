@@ -6,9 +6,10 @@ None of them waits, and each gets None where next to nothing is known. Starting 
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.leader.tasks import task_for
 from node.coordinator.leader.usual_times import Usual, UsualTimes
@@ -24,19 +25,34 @@ from node.worker.usage import bytes_given
 if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
 
+log = logging.getLogger(__name__)
+
 Range = tuple[float, float]
 """The earliest and the latest."""
 
 YOUNG_S: Final = 0.5
 """Nothing is fetched for the sake of what is younger: it may well have ended before that is here."""
-expectations_per_s_max: Final = 100
-"""Expected ends that the leader works out, about a millisecond each; further answers go without one."""
-_SAVED_S: Final = 3.0
+expectations_per_s_max: Final = 40
+expectations_at_once_max: Final = 30
+"""Expected ends that the leader works out, 2 to 6 ms each; further answers go without one."""
+expected_tasks_max: Final = 200
+"""Of a node that drains: with more, it is not told when it will be empty."""
+_TOLD_MAX: Final = 1000
+_STAYS: Final = 0.02
+_STAYS_S: Final = (0.1, 10.0)
+"""While nothing happens in an execution, its range is told again for this part of the time that is left."""
 _ENTRIES_OF_ONE: Final = 10_000  # a history that costs as much to read as one expectation
+_FAR_S: Final = 10 * 366 * 86_400.0  # no history tells of what lies beyond
 _TAIL: Final = 0.1
 _TELLING_MIN: Final = 5  # attempts that took longer than one under way has so far
 _HELD: Final = frozenset({Stage.HELD, Stage.DEAD, Stage.BREAKPOINT, Stage.BREAKER})
 _TO_RUN: Final = frozenset({Stage.QUEUED, Stage.ACTIVE})
+
+
+class _Told(NamedTuple):
+    stands: tuple[int, int]
+    until: float
+    end: Range | None
 
 
 class Expectations:
@@ -45,7 +61,8 @@ class Expectations:
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
         self.usual = UsualTimes(lambda: leader.cluster_time)
-        self._saved = expectations_per_s_max * _SAVED_S
+        self._told: dict[str, _Told] = {}
+        self._saved = float(expectations_at_once_max)
         self._saved_at = 0.0
         self.has_rules = _has_none
         """Of a tenant: then one who may read a workflow need not know the times of others."""
@@ -57,9 +74,26 @@ class Expectations:
             return None
         now, state = leader.cluster_time, leader.state
         usual = self.usual.of(x, fetch=now - x.created_at >= YOUNG_S)
-        if usual is None or usual.executions < runs_min or not self._may_work(x, now) or is_held(state, x):
+        if usual is None or usual.executions < runs_min or is_held(state, x):
             return None
-        return expected_end(x, state.definitions[x.plan].program, usual, now=now, wall=wall)
+        stands = x.number, len(x.journal)
+        told = self._told.get(x.id)
+        if told is not None and told.stands == stands and now < told.until:
+            return told.end
+        if not self._may_work(x, now):
+            return None
+        try:
+            end = expected_end(x, state.definitions[x.plan].program, usual, now=now, wall=wall)
+        except (ArithmeticError, LookupError, ValueError):  # the read is worth more than its expected end
+            about = {"event": "coordinator.end_unknown", "execution_id": x.id}
+            log.exception("an expected end cannot be worked out, by a fault of ours", extra=about)
+            end = None
+        stays_s = min(max(0.0 if end is None else (end[1] - now) * _STAYS, _STAYS_S[0]), _STAYS_S[1])
+        self._told.pop(x.id, None)
+        self._told[x.id] = _Told(stands, now + stays_s, end)
+        if len(self._told) > _TOLD_MAX:
+            del self._told[next(iter(self._told))]
+        return end
 
     def times_of(self, ready: Ready, *, fetch: bool = True, by_size: bool = True) -> Times | None:
         """Of its task in a runner: with an input of about that size, else of its step, else of its type."""
@@ -86,14 +120,15 @@ class Expectations:
         else:
             open_s = leader.cluster_time - attempt.since
             usual = self.usual.of(x, fetch=open_s >= YOUNG_S)
-            times = usual and usual.waits.times(program.last_steps[attempt.segment])
+            times = None if usual is None else usual.waits.times(program.last_steps[attempt.segment])
         return None if times is None or open_s < YOUNG_S else (times.longer_than(open_s), times)
 
     def empty_at(self, worker_id: str, *, by: float | None = None) -> Range | None:
         """When the last of the tasks that a worker has will have ended. `by`: it is taken away then."""
-        worker, tasks = self._leader.scheduler.workers.get(worker_id), []
-        for ready in worker.running.values() if worker is not None else ():
-            tasks.append((self.times_of(ready), self._ran_s(ready)))  # all, so that all are fetched
+        worker = self._leader.scheduler.workers.get(worker_id)
+        if worker is None or len(worker.running) > expected_tasks_max:
+            return None
+        tasks = [(self.times_of(ready), self._ran_s(ready)) for ready in worker.running.values()]
         known = [(times, ran_s) for times, ran_s in tasks if times is not None]
         left = last_of(known) if known and len(known) == len(tasks) else None
         now = self._leader.cluster_time
@@ -110,7 +145,7 @@ class Expectations:
 
     def _may_work(self, x: Execution, now: float) -> bool:
         earned = max(now - self._saved_at, 0.0) * expectations_per_s_max
-        self._saved, self._saved_at = min(self._saved + earned, expectations_per_s_max * _SAVED_S), now
+        self._saved, self._saved_at = min(self._saved + earned, expectations_at_once_max), now
         if self._saved < 1:
             return False
         self._saved -= 1 + len(x.journal) / _ENTRIES_OF_ONE
@@ -151,7 +186,7 @@ def expected_end(x: Execution, program: Program, usual: Usual, *, now: float, wa
         if x.phases[program.local[segment]] & PHASE_MASK in (Phase.DONE, Phase.FAILED)
     ]
     left = time_left(usual.runs, now - began_at, open, done)
-    if left is None or left.high_s < least_s:
+    if left is None or not least_s <= left.high_s < _FAR_S:
         return None
     limit = max(x.deadline, now) if x.deadline else math.inf
     return min(now + max(left.low_s, least_s), limit), min(now + left.high_s, limit)

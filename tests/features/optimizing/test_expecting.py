@@ -270,15 +270,16 @@ async def test_a_budget_tells_what_is_under_way_and_when_the_last_of_it_ends(tmp
 
 @virtual
 async def test_readers_get_no_more_of_the_leader_than_its_limit(tmp_path, monkeypatch):
-    monkeypatch.setattr(expected, "expectations_per_s_max", 2)
+    monkeypatch.setattr(expected, "expectations_at_once_max", 5)
     async with timed(tmp_path, PLANS) as t:
         await t.history("order", USUAL)
-        id = await t.start("order", 8, 2)
+        ids = [await t.start("order", 8, 2) for _ in range(10)]
         await asyncio.sleep(1)
-        await t.left(id)
-        assert sum([(await t.leader.get(id)).expected_end is not None for _ in range(50)]) in range(3, 7)
+        await t.left(ids[0])
+        told = [(await t.leader.get(id)).expected_end is not None for id in ids * 2]
+        assert told == ([True] * 5 + [False] * 5) * 2, "what was worked out is told again"
         await asyncio.sleep(1)
-        assert await t.left(id) is not None
+        assert await t.left(ids[-1]) is not None
 
 
 async def test_the_times_that_were_asked_for_least_lately_make_room(monkeypatch):

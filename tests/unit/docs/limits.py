@@ -41,7 +41,7 @@ from node.cluster.forward import ForwardSettings
 from node.cluster.name_settings import NameSettings
 from node.cluster.payloads.service import PayloadSettings
 from node.coordinator import feed, too_big
-from node.coordinator.leader import needs
+from node.coordinator.leader import expected, needs, usual_times
 from node.coordinator.leader.breakpoints import lent_bytes_max
 from node.coordinator.leader.remote import RemoteSettings
 from node.coordinator.replay import changes as differences
@@ -66,6 +66,7 @@ from node.features.connections import forms, trying
 from node.features.connections import state as connections
 from node.features.cost.budgets import state as budgets
 from node.features.cost.budgets import watching
+from node.features.cost.budgets.under_way import expected_of_budgets_max
 from node.features.cost.prices import reading as prices
 from node.features.cost.report import questions as bills
 from node.features.cost.sizes import questions as sizes
@@ -78,6 +79,8 @@ from node.features.importing import background as imports
 from node.features.login import api as login
 from node.features.members import api as members
 from node.features.moments import api as moments
+from node.features.optimizing.expecting.inquiries import usual_rows_max
+from node.features.optimizing.expecting.part import usual_days_max
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
@@ -268,6 +271,15 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("answer_rows_max", analytics.answer_rows_max, "of its answer"),
     ("queries_of_tenant_max", analytics.queries_of_tenant_max, "of them at a time, on one node"),
     ("queries_max", analytics.queries_max, "the same of all tenants"),
+    ("usual_days_max", usual_days_max, "in which the executions have ended that tell usual times"),
+    ("usual_rows_max", usual_rows_max, "attempts in these, of one workflow"),
+    ("usual_workflows_max", usual_times.usual_workflows_max, "versions whose usual times a leader has"),
+    ("usual_bytes_max", usual_times.usual_bytes_max, "of these; those asked for least lately go"),
+    ("usual_wanted_max", usual_times.usual_wanted_max, "versions that wait for theirs"),
+    ("expectations_per_s_max", expected.expectations_per_s_max, "expected ends that a leader works out"),
+    ("expectations_at_once_max", expected.expectations_at_once_max, "the same at once; others go without"),
+    ("expected_tasks_max", expected.expected_tasks_max, "of a draining node that tell when it is empty"),
+    ("expected_of_budgets_max", expected_of_budgets_max, "expected ends for one answer about budgets"),
     ("export_bytes_max", exchange.export_bytes_max, "of an export of analytics"),
     ("upload_bytes_max", exchange.upload_bytes_max, "of an event log that is imported"),
     ("logs_of_tenant_max", exchange.logs_of_tenant_max, "imported logs"),

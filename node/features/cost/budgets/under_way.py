@@ -15,7 +15,7 @@ from node.coordinator.state.state import Execution, Gate
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-expected_of_budgets_max: Final = 100
+expected_of_budgets_max: Final = 30
 """Executions whose ends are worked out for one answer about budgets; a budget with more tells only their number."""
 
 

@@ -14,7 +14,7 @@ from node.predicting.steps import Attempt, Steps, attempts_max, steps_of
 
 usual_rows_max: Final = 1_000_000
 """Attempts in the executions that tell the usual times of a workflow: of long ones, fewer are read."""
-_FETCHED_MAX: Final = 60_000  # rows that one statement gives
+_FETCHED_MAX: Final = 40_000  # rows that one statement gives
 _TYPES_MAX: Final = 10
 
 

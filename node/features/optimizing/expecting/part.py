@@ -31,7 +31,7 @@ FRESH_S: Final = 60.0
 """Older times are fetched anew when they are asked for; those of few executions sooner."""
 FEW: Final = 200
 FEW_FRESH_S: Final = 5.0
-_AT_ONCE: Final = 8
+_AT_ONCE: Final = 4
 _REST: Final = 1.0
 """After a query, for each second that it took; and its answer stays fresh for at least `_DEAR` times as long."""
 _DEAR: Final = 10.0
