@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from functools import cache
+from itertools import pairwise
+
 import pytest
 
 from node.features.optimizing.patches import patched
@@ -15,7 +18,7 @@ INPUTS = [{"rows": rows} for rows in (ROWS, [], None, {"filtered": ROWS}, [{"to"
 
 def looping(*body, before=(), **data):
     each = step("each", "for_each", **({} if before else {"items": "{{ inputs.rows }}"}) | data)
-    edges = [(a["id"], b["id"]) for a, b in zip(body, body[1:], strict=False)]
+    edges = [(a["id"], b["id"]) for a, b in pairwise(body)]
     edges += [
         ("each", body[0]["id"], "item"),
         ("each", "end", "done"),
@@ -24,6 +27,7 @@ def looping(*body, before=(), **data):
     return flow(*before, each, *body, formula("end", "[input, node.each]"), edges=edges)
 
 
+@cache
 def history(work_us=50):
     made = History()
     for _ in range(30):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import cache
 
 import pytest
 
@@ -26,8 +27,11 @@ def history(count=100, *, different=4, every_s=10, ran_s=0.2, **columns):
     return made
 
 
+usual = cache(history)
+
+
 def found_in(payload, made=None):
-    return (made or history()).found("cache", payload, **stored(payload))
+    return (made or usual()).found("cache", payload, **stored(payload))
 
 
 def test_a_step_that_is_asked_the_same_is_promised_its_misses_and_needs_a_person():

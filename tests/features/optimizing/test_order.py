@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+from functools import cache as once
 
 import pytest
 
@@ -34,8 +35,11 @@ def history(*attempts, count=40):
     return made
 
 
+usual = once(history)
+
+
 def found_in(payload, *attempts, **more):
-    return history(*attempts).found("order", payload, **stored(payload), **more)
+    return (history(*attempts) if attempts else usual()).found("order", payload, **stored(payload), **more)
 
 
 def test_three_requests_in_a_row_lose_their_edges_and_promise_the_time_of_the_longest():

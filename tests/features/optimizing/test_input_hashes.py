@@ -1,0 +1,147 @@
+"""What an attempt that reads has asked for is told apart by a hash, which tells nothing else."""
+
+from __future__ import annotations
+
+import json
+import os
+import sqlite3
+from contextlib import closing
+
+import duckdb
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.state.usage import decode_usage
+from node.features.analytics.store.shelf import INPUT_HASHES
+from node.identity.master_keys import new_key_text
+from tests.features.analytics.hands import rows, wait_fresh
+from tests.features.analytics.keeper_rig import voter
+from tests.features.optimizing.rig import flow, step
+from tests.features.optimizing.shapes_rig import STEPS, TYPES, formula, get
+from tests.level2_rig import level2
+from tests.node_process import node, run_cli
+from tests.unit.coordinator.plans import done
+from tests.unit.coordinator.test_history_copy import PLAN
+from workflow.asked import digest_of
+from workflow.messages import Usage
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.steps.base import HttpResponse, RunState, Services
+from workflow.steps.registry import LEVEL1
+
+
+def digest(asking, *, brought=1.0, secret="one", id="x", **inputs):
+    plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**LEVEL1, **TYPES}))
+    state = RunState(id)
+    state.inputs, state.results["before"] = inputs, brought
+    return digest_of(plan, plan.steps[-1], state, Services(secrets={"KEY": secret}))
+
+
+def test_a_request_counts_by_what_is_sent_and_by_nothing_else_of_its_execution():
+    quote = get("quote", "{{ inputs.sku }}", headers={"x-for": "{{ inputs.by }}", "key": "{{ secrets.KEY }}"})
+    same = digest(quote, sku="a", by="ann")
+    assert same == digest(quote, sku="a", by="ann", other=1.0, brought=2.0, id="y", secret="two")
+    assert len({same, digest(quote, sku="b", by="ann"), digest(quote, sku="a", by="bob"), ""}) == 4
+    assert digest(quote, sku="a") == ""
+
+
+def test_a_function_counts_by_its_edge_only_if_it_takes_that():
+    assert digest(step("a", "price_of"), brought=1.0) != digest(step("a", "price_of"), brought="1")
+    assert digest(step("a", "rate_of", of=1), brought=1.0) == digest(step("a", "rate_of", of=1), brought=2.0)
+    assert digest(formula("a", "inputs.n", {"effect": "read"}), n=1.0) == ""
+
+
+async def recorded(method, *, level=18, workflow_id="order", secret=b"k"):
+    """Of a runner that says a digest whatever it has run."""
+
+    async def service(_):
+        return HttpResponse(200, {}, b"")
+
+    async with level2(http=service, level=level) as cluster:
+        cluster.engine.leader.reporting.input_hashes.secret = lambda: secret
+        finish = cluster.workers.finish
+        cluster.workers.finish = lambda task, result: finish(
+            task,
+            type(result)(result.outputs, result.live, None, result.timings, usage=Usage(input_hash="abc")),
+        )
+        ended = []
+        cluster.engine.replica.on_applied, applied = (
+            lambda *given: (ended.extend(cluster.engine.replica.state.executions.values()), applied(*given)),
+            cluster.engine.replica.on_applied,
+        )
+        await cluster.run(json.loads(flow(get("a", method=method), workflow_id=workflow_id)))
+    [usage] = [decode_usage(entry.usage) for entry in ended[0].journal if entry.usage]
+    return usage.input_hash
+
+
+async def test_the_leader_keys_the_digest_of_a_read_and_drops_any_other():
+    kept = await recorded("GET")
+    assert len(bytes.fromhex(kept)) == 8
+    assert len({kept, await recorded("GET", workflow_id="other"), await recorded("GET", secret=b"j")}) == 3
+    assert await recorded("POST") == ""
+    assert await recorded("GET", level=17) == ""
+
+
+ORDER = json.loads(
+    flow(
+        formula("sku", "inputs.email"),
+        step("quote", "price_of"),
+        step("keep", "put_away"),
+        formula("end", "1"),
+    )
+)
+
+
+@pytest.mark.timeout(120)
+def test_hashes_reach_the_tables_and_leave_tables_and_history_when_the_workflow_is_marked(tmp_path):
+    def hashes(workflow):
+        wait_fresh(served)
+        found = rows(
+            served,
+            f"SELECT step, input_hash FROM steps WHERE workflow = '{workflow}' AND input_hash IS NOT NULL "
+            "ORDER BY execution_ended_at",
+        )
+        assert {name for name, _ in found} <= {"quote"}
+        return [each for _, each in found]
+
+    def run(workflow, *emails):
+        for number, email in enumerate(emails):
+            client.wait(client.start(workflow_id=workflow, inputs={"email": email, "n": number}).id)
+
+    (tmp_path / "key").write_text(new_key_text(os.urandom(32)))
+    options = "--slots", "1", "--load", STEPS, "--master-key-file", str(tmp_path / "key")
+    with node(tmp_path / "n", *options) as served, served.client() as client:
+        for id in ("order", "other"):
+            client.register_workflow(ORDER, workflow_id=id)
+            run(id, "ann", "bob", "ann")
+        (ann, bob, again), others = hashes("order"), hashes("other")
+        assert ann == again
+        assert len({ann, bob, *others}) == 4
+        assert run_cli("data", "mark", "order", "--subject", "inputs.email", node=served).returncode == 0
+        assert run_cli("data", "reseal", "order", node=served).returncode == 0
+        run("order", "ann")
+        assert (hashes("order"), hashes("other")) == ([], others)
+        for file in (tmp_path / "n").rglob("*"):
+            assert not file.is_file() or ann.encode() not in file.read_bytes(), file
+        for file in (tmp_path / "n" / "analytics").rglob("*.steps.parquet"):
+            assert (ann,) not in duckdb.execute(
+                "SELECT input_hash FROM read_parquet(?)", [str(file)]
+            ).fetchall()
+
+
+async def test_a_part_that_is_copied_from_another_voter_brings_no_sealed_hash_back(tmp_path):
+    async with voter(tmp_path / "a") as first, voter(tmp_path / "b") as second:
+        x = first.machine.start(PLAN, "x1", workflow_id="order")
+        first._report(x, replace(done(PLAN, 0), usage=Usage(input_hash="0123456789abcdef")), 1.0)
+        await first.take()
+        assert first.sql("SELECT input_hash FROM steps") == [("0123456789abcdef",)]
+        second.run("x0")
+        await second.take()
+        with closing(sqlite3.connect(second.folder / "catalog.db")) as catalog, catalog:
+            catalog.execute("INSERT INTO sealed VALUES ('default', 'order', ?, x'', 1e9)", (INPUT_HASHES,))
+        first.run("x2", workflow_id="order")
+        x = first.machine.start(PLAN, "x3", workflow_id="order")
+        first._report(x, replace(done(PLAN, 0), usage=Usage(input_hash="0123456789abcdef")), 1.0)
+        await first.take()
+        assert sum(second.adopt(first, part) for part in first.parts()) == 2
+        assert second.sql("SELECT DISTINCT input_hash FROM steps") == [(None,)]
