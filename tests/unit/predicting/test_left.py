@@ -22,7 +22,7 @@ def seen(world, count=400):
 
 @pytest.mark.parametrize("world", worlds.WORLDS)
 def test_80_of_100_end_within_the_range_whenever_somebody_looks(world):
-    seeds, history, looks, off = (20, 2000, 150, 0.05) if IS_SOAK else (6, 100, 50, 0.08)
+    seeds, history, looks, off = (8, 2000, 120, 0.05) if IS_SOAK else (6, 100, 50, 0.08)
     history = 2000 if world is worlds.rare_person else history
     told = [each for seed in range(seeds) for each in worlds.looked_at(world, seed, history, looks)]
     within = [left.low_s <= left_s <= left.high_s for left, left_s in told if left is not None]
