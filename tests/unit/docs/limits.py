@@ -101,6 +101,9 @@ from node.graphql import limits as graphql
 from node.identity import authority, join_client
 from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
+from node.predicting import left as time_left
+from node.predicting import runs as courses
+from node.predicting import steps as step_times
 from node.process import peer
 from node.process.settings import ClusterSettings, NodeSettings
 from node.replaying import editions, scene
@@ -575,6 +578,21 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         voters_clocks.CLOCKS_WAIT_S,
         "a new leader waits so long for the clocks of a majority, then goes by those that it knows",
     ),
+    ("predicting.attempts_max", step_times.attempts_max, "last attempts that tell the times of a step"),
+    (
+        "predicting.groups_max",
+        step_times.groups_max,
+        "types, steps and classes of input size of a workflow that have times; classes are left out first",
+    ),
+    ("predicting.runs_read_max", courses.runs_read_max, "last executions that tell an expected end"),
+    ("predicting.runs_max", courses.runs_max, "of these in the sample that the leader holds"),
+    ("predicting.visits_max", courses.visits_max, "steps of all executions in that sample"),
+    (
+        "predicting.steps_told_max",
+        courses.steps_told_max,
+        "steps of a workflow in it, those that take the most time; in others the age tells the end",
+    ),
+    ("predicting.open_steps_max", time_left.open_steps_max, "open steps of an execution that tell its end"),
     ("JOINING_S", lens.JOINING_S, "a node that was admitted and has not reported is `joining` so long"),
     ("ACTIONS_PER_LOOK_MAX", steering.ACTIONS_PER_LOOK_MAX, "changes of voters in one look of the autopilot"),
     ("CERTIFICATE_DAYS", authority.CERTIFICATE_DAYS, "life of a node's certificate, in days"),
