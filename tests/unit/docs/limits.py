@@ -81,6 +81,10 @@ from node.features.members import api as members
 from node.features.moments import api as moments
 from node.features.optimizing.expecting.inquiries import usual_rows_max
 from node.features.optimizing.expecting.part import usual_days_max
+from node.features.optimizing.offers import offers_max
+from node.features.optimizing.rules._graph import steps_reshaped_max
+from node.features.optimizing.rules.order import lanes_max
+from node.features.optimizing.rules.placement import classes_compared_max
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
@@ -275,6 +279,22 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("queries_of_tenant_max", analytics.queries_of_tenant_max, "of them at a time, on one node"),
     ("queries_max", analytics.queries_max, "the same of all tenants"),
     ("usual_days_max", usual_days_max, "in which the executions have ended that tell usual times"),
+    (
+        "offers_max",
+        offers_max,
+        "different members that suggestions weigh; with more, no step is placed or enlarged",
+    ),
+    (
+        "steps_reshaped_max",
+        steps_reshaped_max,
+        "of a workflow that gets suggestions of `order`, `cache` and `batch`",
+    ),
+    ("lanes_max", lanes_max, "rows of steps that one suggestion lets run at once"),
+    (
+        "classes_compared_max",
+        classes_compared_max,
+        "of nodes that may take a step; with more it is not placed",
+    ),
     ("usual_rows_max", usual_rows_max, "attempts in these, of one workflow"),
     ("usual_workflows_max", usual_times.usual_workflows_max, "versions whose usual times a leader has"),
     ("usual_bytes_max", usual_times.usual_bytes_max, "of these; those asked for least lately go"),

@@ -18,7 +18,7 @@ from node.predicting.shares import Z_90
 from workflow.policy import PREFER
 from workflow.resources import CPU, KIND_LABEL, MEMORY
 
-classes_max: Final = 20
+classes_compared_max: Final = 20
 _ATTEMPTS_MIN: Final = 20
 """On the class that is wished for, and on the others together."""
 _SURE: Final = 3.0
@@ -44,7 +44,7 @@ def find(look: Look) -> Iterator[Found]:
         offers: dict[str, list[NodeOffer]] = {}
         for offer in filter(lambda offer: offer.takes(step.policy), look.given.offers):
             offers.setdefault(offer.labels.get(KIND_LABEL, ""), []).append(offer)
-        if 1 < len(offers) <= classes_max and (found := _wish(look, step, offers)) is not None:
+        if 1 < len(offers) <= classes_compared_max and (found := _wish(look, step, offers)) is not None:
             yield found
 
 
