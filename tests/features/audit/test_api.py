@@ -76,6 +76,6 @@ async def test_actions_are_called_as_the_operations_of_the_api(served: Served) -
     told = [sample(kind).told() for kind in schema().commands]
     actions = {each.action for each in told if each is not None}
     own = {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall", "readData", "finishErasure"}
-    own |= {"dropAuditRecords", "findAuditRecords", "failAuditArchive", "judgeRelease"}
+    own |= {"dropAuditRecords", "findAuditRecords", "failAuditArchive", "judgeRelease", "judgeSuggestions"}
     own |= {"changeNodeSettings", "expireApiToken", "auditStreamDown", "keepReportState", "reviewAccess"}
     assert actions - operations <= own, "no call of the API does these"

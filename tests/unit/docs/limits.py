@@ -79,12 +79,17 @@ from node.features.importing import background as imports
 from node.features.login import api as login
 from node.features.members import api as members
 from node.features.moments import api as moments
+from node.features.optimizing import rows as suggestions
 from node.features.optimizing.expecting.inquiries import usual_rows_max
 from node.features.optimizing.expecting.part import usual_days_max
 from node.features.optimizing.offers import offers_max
+from node.features.optimizing.office import looks_waiting_max
+from node.features.optimizing.questions import look_s_max
 from node.features.optimizing.rules._graph import steps_reshaped_max
 from node.features.optimizing.rules.order import lanes_max
 from node.features.optimizing.rules.placement import classes_compared_max
+from node.features.optimizing.trying.acting import absent_s_max
+from node.features.optimizing.trying.inquiries import compared_executions_max
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
@@ -278,6 +283,36 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("answer_rows_max", analytics.answer_rows_max, "of its answer"),
     ("queries_of_tenant_max", analytics.queries_of_tenant_max, "of them at a time, on one node"),
     ("queries_max", analytics.queries_max, "the same of all tenants"),
+    (
+        "entries_of_workflow_max",
+        suggestions.entries_of_workflow_max,
+        "suggestions, answers and outcomes of a workflow; old outcomes go first",
+    ),
+    ("entries_max", suggestions.entries_max, "the same of the cluster; the tenant with the most loses some"),
+    (
+        "suggestion_bytes_max",
+        suggestions.suggestion_bytes_max,
+        "of one suggestion; a larger one is a fault of its rule",
+    ),
+    (
+        "suggested_bytes_of_workflow_max",
+        suggestions.suggested_bytes_of_workflow_max,
+        "of those of a workflow; the newest are left out",
+    ),
+    (
+        "suggested_bytes_max",
+        suggestions.suggested_bytes_max,
+        "the same of the cluster; the tenant with the most loses some",
+    ),
+    ("tried_at_once_max", suggestions.tried_at_once_max, "suggestions that one call tries"),
+    ("looks_waiting_max", looks_waiting_max, "workflows of a tenant that wait for a look that was asked for"),
+    ("look_s_max", look_s_max, "that a call waits for its look"),
+    ("compared_executions_max", compared_executions_max, "of each version, by which a promise is judged"),
+    (
+        "absent_s_max",
+        absent_s_max,
+        "that `optimize auto` acts for a login other than a token or the node's own user",
+    ),
     ("usual_days_max", usual_days_max, "in which the executions have ended that tell usual times"),
     (
         "offers_max",
