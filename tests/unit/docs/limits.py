@@ -82,12 +82,16 @@ from node.features.moments import api as moments
 from node.features.optimizing import rows as suggestions
 from node.features.optimizing.expecting.inquiries import usual_rows_max
 from node.features.optimizing.expecting.part import usual_days_max
+from node.features.optimizing.finding import attempts_looked_at_max, found_by_rule_max
+from node.features.optimizing.inquiries import other_versions_max, rule_s_max
 from node.features.optimizing.offers import offers_max
 from node.features.optimizing.office import looks_waiting_max
 from node.features.optimizing.questions import look_s_max
 from node.features.optimizing.rules._graph import steps_reshaped_max
+from node.features.optimizing.rules.concurrency import limits_looked_at_max
 from node.features.optimizing.rules.order import lanes_max
 from node.features.optimizing.rules.placement import classes_compared_max
+from node.features.optimizing.rules.rule import steps_looked_at_max
 from node.features.optimizing.trying.acting import absent_s_max
 from node.features.optimizing.trying.inquiries import compared_executions_max
 from node.features.packages import adding, folders
@@ -314,6 +318,16 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         "that `optimize auto` acts for a login other than a token or the node's own user",
     ),
     ("usual_days_max", usual_days_max, "in which the executions have ended that tell usual times"),
+    ("rule_s_max", rule_s_max, "of one rule; what it has found until then counts"),
+    ("attempts_looked_at_max", attempts_looked_at_max, "of a workflow, by one rule: the newest"),
+    ("steps_looked_at_max", steps_looked_at_max, "by one rule: those with the most time"),
+    ("limits_looked_at_max", limits_looked_at_max, "loops and limits, by the rule `concurrency`"),
+    ("found_by_rule_max", found_by_rule_max, "suggestions of one rule in one look"),
+    (
+        "other_versions_max",
+        other_versions_max,
+        "whose history counts for the steps that are the same in them",
+    ),
     (
         "offers_max",
         offers_max,
