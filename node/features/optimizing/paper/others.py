@@ -53,7 +53,9 @@ class Others:
                     labels.setdefault(station.id, {})[name] = ""
         self.cluster: Final = Cluster(stations, labels, tasks_max)
         policies = [
-            StepPolicy(queue=lane.queue, resources=lane.size and Resources(lane.size, lane.size.memory))
+            StepPolicy(
+                queue=lane.queue, resources=Resources(lane.size, lane.size.memory) if lane.size else None
+            )
             for lane in beside.lanes
         ]
         segments = [

@@ -16,9 +16,9 @@ EXECUTIONS_MIN: Final = 20
 
 replayed_executions_max: Final = 10_000
 """Of more, the last ones are replayed."""
-replayed_attempts_max: Final = 60_000
+replayed_attempts_max: Final = 50_000
 """Of these executions, those that a higher rate adds included."""
-attempts_beside_max: Final = 20_000
+attempts_beside_max: Final = 10_000
 """Of the other work meanwhile."""
 paper_workers_max: Final = 200
 paper_slots_max: Final = 1024

@@ -75,6 +75,7 @@ class Stations:
         for node in nodes if "" not in self._seen else ():
             if node.takes_work and node.slots and node.joined_at <= self._since:
                 self._seen.setdefault(node.id, _Seen())
+        self._last_end = max(max(seen.times, default=0.0) for seen in self._seen.values())
         self._waited: dict[Kind, list[float]] = {}
         for id, seen in self._seen.items():
             waited = [ready for begin, _, ready in seen.tasks if begin - ready > WAY_S_MAX]
@@ -178,9 +179,7 @@ class Stations:
         """(since, until), in their order."""
         is_gone = bool(self._told) and (node is None or not node.takes_work)
         near_the_end = self._until - max((self._until - self._since) / 20, 10.0)
-        is_last = all(
-            max(each.times, default=0) <= max(seen.times, default=0) for each in self._seen.values()
-        )
+        is_last = bool(seen.times) and max(seen.times) >= self._last_end
         spans = sorted([(ready, end) for _, end, ready in seen.tasks] + [(at, at) for at in seen.times])
         since = -math.inf
         for begin, end in [*spans, (math.inf, math.inf)]:
