@@ -22,6 +22,8 @@ from workflow.definition import LoadError
 from workflow.versions.meaning import meaning_of
 
 found_by_rule_max: Final = 20
+attempts_looked_at_max: Final = 1_000_000
+"""Of a workflow that has more in the period, the newest."""
 
 _OF_THE_MACHINE: Final = (
     MemoryError,
@@ -73,7 +75,7 @@ def findings(tables: Tables, asked: FindSuggestions, clock: Callable[[], float] 
         asked.has_callers, asked, timed.check,
     )  # fmt: skip
     try:
-        for each in find(look):
+        for each in find(look.newest(attempts_looked_at_max)):
             if fault := "another has its key" if each.key in found else fault_of(outline, each):
                 faults.append(f"{each.key!r}: {fault}"[:500])
             else:

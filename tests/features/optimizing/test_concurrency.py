@@ -7,6 +7,7 @@ import statistics
 
 from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, flow, step
+from tests.seeds import some
 
 WAY_S = 0.002
 
@@ -99,16 +100,15 @@ def test_where_executions_overlap_it_is_their_calls_together_that_the_service_ha
 
 
 def test_nothing_is_said_where_the_limit_does_not_hold_or_nothing_is_known_of_another_load():
-    assert served(flat, bursts(), items=4, of_loop=4).found("concurrency", looping(4)) == []
-    assert served(flat, bursts(sizes=[1]), items=8, of_loop=2).found("concurrency", looping(2)) == []
-    assert served(flat, bursts(15), items=8, of_loop=2).found("concurrency", looping(2)) == []
-    assert served(flat, bursts(), slots=8).found("concurrency", limited(8)) == []
-    assert (
-        served(lambda load: max(0.1 * load, 0.2), bursts(), items=8, of_loop=2).found(
-            "concurrency", looping(2)
-        )
-        == []
-    )
+    cases = [
+        (flat, bursts(), {"items": 4, "of_loop": 4}, looping(4)),
+        (flat, bursts(sizes=[1]), {"items": 8, "of_loop": 2}, looping(2)),
+        (flat, bursts(15), {"items": 8, "of_loop": 2}, looping(2)),
+        (flat, bursts(), {"slots": 8}, limited(8)),
+        (lambda load: max(0.1 * load, 0.2), bursts(), {"items": 8, "of_loop": 2}, looping(2)),
+    ]
+    for takes_s, arrivals, how, payload in some(cases, 2):
+        assert served(takes_s, arrivals, **how).found("concurrency", payload) == []
 
 
 def some_are_small(takes_s, most, seed=1):

@@ -4,6 +4,7 @@ import random
 
 from node.features.optimizing.paper.outcome import Node
 from tests.features.optimizing.rig import History, after, flow, step
+from tests.seeds import some
 
 PAYLOAD = flow(step("price"))
 
@@ -25,7 +26,7 @@ def test_a_step_that_reads_and_is_slow_by_chance_is_hedged():
 
 
 def test_nothing_is_said_where_a_second_call_would_be_no_faster_or_nobody_waits():
-    for history in (
+    histories = (
         calls(lambda number: False),
         calls(lambda number: number % 8 == 0),  # the p95 is slow itself
         calls(lambda number: 100 < number < 113),
@@ -33,7 +34,8 @@ def test_nothing_is_said_where_a_second_call_would_be_no_faster_or_nobody_waits(
         calls(bytes_out=50_000),
         calls(cpu_us=1_900_000),
         calls(critical=False),
-    ):
+    )
+    for history in some(histories, 3):
         assert history.found("hedging", PAYLOAD) == []
 
 

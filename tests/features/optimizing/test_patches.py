@@ -137,4 +137,14 @@ def test_a_rule_whose_time_is_over_gives_what_it_has(rule, history):
         hostile = ["", "it's", "a\0b\x1b[2J\n", "\\'; --", "\u202e"]
         assert [tables.rows(f"SELECT {quoted(each)}")[0][0] for each in hostile] == hostile
     assert all(quoted(each).isprintable() for each in hostile)
-    assert (len(found.found), found.faults, found.is_cut) == (3, (), True)
+    assert (len(found.found), found.faults, found.is_cut) == (2, (), True)
+
+
+def test_of_very_many_attempts_the_newest_are_looked_at(rule, monkeypatch):
+    history, seen = History(), []
+    for _ in range(10):
+        history.add(("a", 1.0), ("b", 1.0))
+    monkeypatch.setattr("node.features.optimizing.finding.attempts_looked_at_max", 7)
+    rule(lambda look: seen.append(look.count()) or ())
+    assert history.found("own", flow(step("a"))) == []
+    assert seen == [4]

@@ -212,7 +212,7 @@ class _Judge:
             [limit.edit(most)],
             promise,
             asked.evidence(text, sum(row["calls"] for row in asked.rows)),
-            steps=tuple(dict.fromkeys(filter(None, [limit.step, *(each.id for each in limit.within)]))),
+            steps=tuple(dict.fromkeys(filter(None, [limit.step, *(row["step"] for row in asked.rows)]))),
             **more,
         )
 

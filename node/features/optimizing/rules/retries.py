@@ -16,6 +16,8 @@ from node.features.optimizing.suggestion import Found, SetField
 from node.predicting.shares import Z_90, wilson
 from workflow.messages import RetryPolicy
 
+_ATTEMPTS_MAX: Final = 250_000
+"""It goes through them several times."""
 _RETRIES_MIN: Final = 30
 _RETRIES_FOR_AUTO: Final = 100
 _SPELLS_MIN: Final = 5
@@ -47,8 +49,10 @@ def find(look: Look) -> Iterator[Found]:
         for each in look.outline.steps.values()
         if each.together[-1] == each.id and (each.segment.effect != "wait" or len(each.together) == 1)
     ]
+    steps = [each for each in steps if each.policy.retry]
+    look = look.newest(_ATTEMPTS_MAX) if steps else look
     retried = f"count(*) FILTER (status = 'retried') >= {CHAINS_MIN}"
-    for step in look.busiest((each for each in steps if each.policy.retry), retried):
+    for step in look.busiest(steps, retried):
         assert step.policy.retry is not None
         if step.policy.retry.max_attempts > 1:
             yield from _of_step(look, step, step.policy.retry)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from functools import cached_property
@@ -123,6 +123,16 @@ class Look:
         """Executions of the period."""
         sql = f"SELECT count(*) FROM executions WHERE {self.executions(versions)}"  # noqa: S608
         return int(self.tables.rows(sql)[0][0])
+
+    def newest(self, attempts_max: int) -> Look:
+        """With a period that is cut at its beginning, if it has more attempts than that."""
+        where = self.executions([self.version, *self.others])
+        [(since,)] = self.tables.rows(
+            "SELECT max(second) FROM (SELECT floor(epoch(ended_at)) AS second, "  # noqa: S608
+            f"sum(sum(attempts)) OVER (ORDER BY second DESC) AS total FROM executions WHERE {where} GROUP BY second) "
+            f"WHERE total > {attempts_max}"
+        )
+        return self if since is None else replace(self, since=max(since, self.since))
 
     def busiest(self, steps: Iterable[Placed], having: str = "true") -> list[Placed]:
         """Those of them that have rows, with the most time first. `having`: a condition on a step's group of rows, of
