@@ -38,6 +38,7 @@ from node.coordinator.leader import asking, marking, needs, unlocking
 from node.coordinator.leader.version_nodes import Use
 from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
+from node.coordinator.run.commands.releases import Moving
 from node.coordinator.state import (
     access,
     api_tokens,
@@ -197,6 +198,7 @@ FAMILIES: Final[dict[str, Family]] = {
         ),
     ),
     "packages": Family((ASKED["engine.packages"],), (KeptPackage, Needs, OnNode, Machines)),
+    "releases": Family((), (Moving,)),
     "label_answers": Family((), (MoveView, Use)),
     "commands": Family((_COMMANDS, commands.Batch[_COMMANDS] | commands.Part)),
     "state": Family(

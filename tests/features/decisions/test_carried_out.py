@@ -147,10 +147,9 @@ def test_every_route_that_changes_something_by_its_name_says_what() -> None:
         is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
         is_never_held |= route.name in registering
         if "{" in route.path and not is_never_held:
-            # the leader names the workflow of a release: tests/features/releases
-            is_of_workflow = (
-                route.thing == "Workflow id" or route.handler.__module__ == "node.features.releases.api"
-            )
+            # the leader names the workflow of a release: tests/features/releases, optimizing/test_trying.py
+            of_releases = ("node.features.releases.api", "node.features.optimizing.api")
+            is_of_workflow = route.thing == "Workflow id" or route.handler.__module__ in of_releases
             assert route.row or is_of_workflow or route.name in never_changed, route.request
 
 

@@ -231,6 +231,19 @@ async def test_it_needs_the_rights_signers_and_agreements_of_any_release(rig):
     assert rig.workflow.running.new == 3, "they have agreed to both"
 
 
+@pytest.mark.parametrize(
+    "call", [(TRY, {"numbers": [1]}), (TRY.replace("try", "1/decline"), {"reason": "no"})]
+)
+async def test_a_call_that_waits_for_an_agreement_is_void_once_a_version_is_registered(rig, call):
+    await rig.rules(
+        f'@id("two") @agree("1 of finance") forbid (principal in Group::"new", {WRITE}, resource);'
+    )
+    _, waits = await ask(rig.node, "ned authors new", "POST", *call)
+    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    await ask(rig.node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert (await rig.open())[1] == "open"
+
+
 async def test_a_change_that_a_release_refuses_leaves_nothing_to_go_on_with(rig):
     await rig.find(found("a", "policy.labels", {"gpu": "yes"}))
     assert "none of these takes work" in await refused(rig.try_out(4), "conflict")
