@@ -54,6 +54,10 @@ def test_a_wait_that_2_of_100_have_is_known_by_all_of_them():
     quick, slow = ended(in_turn(("pay", 1.0))).run, ended(in_turn(("approve", DAY_S), ("pay", 1.0))).run
     runs = runs_of(([quick] * 49 + [slow]) * 40)
     assert time_left(runs, 0.0, [Open("approve", 0.0)]).runs >= 35
+
+
+def test_long_executions_count_no_more_for_being_kept_rather_than_others():
+    runs = runs_of(([Run(1.0, [])] * 15 + [Run(DAY_S, [])]) * 125)
     assert time_left(runs, 0.0).high_s == 1.0
 
 
