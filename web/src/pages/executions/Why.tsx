@@ -35,11 +35,16 @@ interface WhyAnswer {
 
 /** A step becomes unusually long, and the expected end moves, without any event. */
 export const AGAIN_MS = 5000
+const MAY_DRAG = new Set(["running", "signal", "child"])
 
 /** Also of one that has ended: its steps may have been refused something. With masks, unless `by` opens them. */
-export function useWhy(id: string, by = get, isLive = false) {
+export function useWhy(id: string, by = get) {
   const { data, reload } = useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000, by })
-  useEvery(reload, AGAIN_MS, isLive)
+  useEvery(
+    reload,
+    AGAIN_MS,
+    !!data?.reasons.some(({ code, detail }) => MAY_DRAG.has(code) && !detail.longer_than),
+  )
   return data
 }
 
@@ -77,7 +82,7 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
     <T,>(path: string, signal?: AbortSignal) => reader.get<T>(path, signal, COUNTDOWN),
     [reader],
   )
-  const data = useWhy(execution.id, isLive ? opening : get, isLive)
+  const data = useWhy(execution.id, isLive ? opening : get)
   const [isOpen, setOpen] = useState(false)
   const untold = data?.refused?.filter(({ text }) => !execution.error?.message.includes(text)) ?? []
   const refusals = untold.slice(0, SHOWN).map((refusal) => (
