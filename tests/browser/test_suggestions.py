@@ -1,7 +1,11 @@
-"""Suggestions on the page of a workflow and expected ends on that of an execution, from real executions on one node."""
+"""Suggestions on the page of a workflow and expected ends on that of an execution, from real executions on one node.
+
+`THAIYYAL_SOAK=1` does it by keys alone, has axe-core look at each state, and sees a release to its end.
+"""
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -25,10 +29,12 @@ Page = playwright.Page
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
 
+SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+Hands = Keys if SOAK else Mouse
 Visit = Callable[[str], Page]
 HISTORIES: dict[str, list[dict[str, str]]] = {
     "parcel": [{"address": "no_street"}] * 22 + [{"address": HOSTILE}] * 21,
-    "letter": [{"address": "no_street"}] * 20,
+    "letter": [{"address": "no_street"}] * 20 if SOAK else [],
     "report": [{}] * 24,
 }
 
@@ -50,7 +56,8 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         for id, definition in definitions.items():
             client.register_workflow(definition, workflow_id=id)
         for id, inputs in HISTORIES.items():
-            start(client, id, inputs)
+            if inputs:
+                start(client, id, inputs)
         wait_for_rows(client, sum(map(len, HISTORIES.values())))
         yield Planted(cluster.leader().address, client)
 
@@ -58,7 +65,7 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 @pytest.fixture(scope="module")
 def window(browser: Any, planted: Planted) -> Iterator[Page]:
     """One for all tests: loading the console takes longer than most of what they do."""
-    context = browser.new_context(base_url=planted.address, viewport=WIDE, timezone_id="Asia/Kolkata")
+    context = browser.new_context(base_url=planted.address, viewport=WIDE, reduced_motion="reduce")
     context.set_default_timeout(WAIT_MS)
     page = context.new_page()
     page.goto(login(planted.address))
@@ -102,70 +109,11 @@ def earlier(page: Page) -> Any:
     return page.get_by_role("region", name="Earlier suggestions")
 
 
-def test_by_keys_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_tried_and_stopped(
-    visit: Visit, planted: Planted
-) -> None:
-    page = visit("workflows/parcel")
-    keys = Keys(page)
-    keys.enter(page.get_by_role("tab", name="Versions"))
-    page.keyboard.press("ArrowRight")  # the rules have not looked yet
-    expect(listed(page)).to_contain_text(["address: do not retry no_street", f"do not retry {HOSTILE}"])
-    expect(page.get_by_role("tab", name="Suggestions 2")).to_be_visible()
-
-    keys.use(listed(page).last)
-    card = page.get_by_role("article", name="Suggestion 2")
-    expect(card).to_contain_text("-2 attempts for 49 % of executions")
-    expect(card).to_contain_text(re.compile("Assumes.+Auto.?leaves it out: .+retries: none has been tried"))
-    expect(card.locator(".mark-changed")).to_have_text(re.compile(re.escape(HOSTILE)))
-    expect(rows(page, "The change")).to_contain_text(["addresspolicy.retry.non_retryable"])
-    evidence = rows(page, "Rows of the evidence")
-    expect(evidence.last).to_contain_text(f"{HOSTILE}21420")
-    look(page)
-
-    said = evidence.all_text_contents()
-    keys.press("Open in Analytics", "link")
-    expect(rows(page, "Rows")).to_have_text(said)
-    keys.press("suggestion 2 of parcel", "link")
-
-    keys.press("No…")
-    keys.write("Reason", f"`{HOSTILE}`")
-    page.keyboard.press("Enter")
-    expect(earlier(page)).to_contain_text(re.compile(f"declined2 .+“`{re.escape(HOSTILE)}`”"))
-    expect(listed(page)).to_have_count(1)
-    expect(page.locator(".suggestions :focus")).to_have_count(1)
-
-    keys.press("Try…")
-    dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_role("status")).to_contain_text(
-        re.compile("It takes at least .+ 5.%, 25.% and 100.%")
-    )
-    keys.use(dialog.locator("summary"))
-    keys.write("Steps", "100")
-    expect(dialog.get_by_role("alert")).to_contain_text("name a share below 100")
-    expect(dialog.get_by_role("button", name="Try it")).to_be_disabled()
-    keys.write("Steps", "10")
-    keys.write("Interval", "3d")
-    expect(dialog.get_by_role("status")).to_contain_text("It takes at least 6 days")
-    look(page, "dialog")
-    assert planted.client.optimizing.suggestions("parcel")["trying"] is None
-    keys.press("Try it")
-    expect(page.get_by_role("region", name="Being tried")).to_contain_text("1 as version 2, on 10 % of")
-    expect(page.get_by_role("region", name="Release")).to_contain_text("A step takes at least 3 d")
-    expect(listed(page)).to_contain_text(["being tried"])
-    expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
-    look(page)
-
-    keys.press("Roll back…")
-    keys.press("Roll back to version 1")
-    expect(earlier(page).get_by_role("listitem").first).to_contain_text("rolled back1 address")
-    expect(page.get_by_role("region", name="Being tried")).to_have_count(0)
-
-
 def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: Planted) -> None:
     page = visit(f"login?token={planted.client.access.create_token('vera', role='viewer').text}")
     try:
         page.locator(".who", has_text="vera").wait_for()
-        visit("workflows/letter?tab=suggestions")
+        visit("workflows/parcel?tab=suggestions")  # which has the rules look
         expect(page.get_by_text("Auto is off.")).to_be_visible()
         expect(page.locator(".mark-changed")).to_have_count(1)
         expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
@@ -175,6 +123,68 @@ def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: Planted) 
         page.locator(".who", has_not_text="vera").wait_for()
 
 
+def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_tried_and_stopped(
+    visit: Visit, planted: Planted
+) -> None:
+    page = visit("workflows/parcel")
+    hands = Hands(page)
+    hands.enter(page.get_by_role("tab", name="Versions"))
+    page.keyboard.press("ArrowRight")
+    expect(listed(page)).to_contain_text(["address: do not retry no_street", f"do not retry {HOSTILE}"])
+    expect(page.get_by_role("tab", name="Suggestions 2")).to_be_visible()
+
+    hands.use(listed(page).last)
+    card = page.get_by_role("article", name="Suggestion 2")
+    expect(card).to_contain_text("-2 attempts for 49 % of executions")
+    expect(card).to_contain_text(re.compile("Assumes.+Auto.?leaves it out: .+retries: none has been tried"))
+    expect(card.locator(".mark-changed")).to_have_text(re.compile(re.escape(HOSTILE)))
+    expect(rows(page, "The change")).to_contain_text(["addresspolicy.retry.non_retryable"])
+    evidence = rows(page, "Rows of the evidence")
+    expect(evidence.last).to_contain_text(f"{HOSTILE}21420")
+    if SOAK:
+        look(page)
+
+    said = evidence.all_text_contents()
+    hands.press("Open in Analytics", "link")
+    expect(rows(page, "Rows")).to_have_text(said)
+    hands.press("suggestion 2 of parcel", "link")
+
+    hands.press("No…")
+    hands.field("Reason").fill(f"`{HOSTILE}`")
+    page.keyboard.press("Enter")
+    expect(earlier(page)).to_contain_text(re.compile(f"declined2 .+“`{re.escape(HOSTILE)}`”"))
+    expect(listed(page)).to_have_count(1)
+    expect(page.locator(".suggestions :focus")).to_have_count(1)
+
+    hands.press("Try…")
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("status")).to_contain_text(
+        re.compile("It takes at least .+ 5.%, 25.% and 100.%")
+    )
+    hands.use(dialog.locator("summary"))
+    hands.field("Steps").fill("100")
+    expect(dialog.get_by_role("alert")).to_contain_text("name a share below 100")
+    expect(dialog.get_by_role("button", name="Try it")).to_be_disabled()
+    hands.field("Steps").fill("10")
+    hands.field("Interval").fill("3d")
+    expect(dialog.get_by_role("status")).to_contain_text("It takes at least 6 days")
+    if SOAK:
+        look(page, "dialog")
+    assert planted.client.optimizing.suggestions("parcel")["trying"] is None
+    hands.press("Try it")
+    expect(page.get_by_role("region", name="Being tried")).to_contain_text("1 as version 2, on 10 % of")
+    expect(page.get_by_role("region", name="Release")).to_contain_text("A step takes at least 3 d")
+    expect(listed(page)).to_contain_text(["being tried"])
+    expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
+    look(page)
+
+    hands.press("Roll back…")
+    hands.press("Roll back to version 1")
+    expect(earlier(page).get_by_role("listitem").first).to_contain_text("rolled back1 address")
+    expect(page.get_by_role("region", name="Being tried")).to_have_count(0)
+
+
+@pytest.mark.skipif(not SOAK, reason="a release to its end: THAIYYAL_SOAK=1")
 def test_a_change_that_keeps_its_promise_says_what_it_has_brought(visit: Visit, planted: Planted) -> None:
     page, client = visit("workflows/letter?tab=suggestions"), planted.client
     mouse = Mouse(page)
@@ -201,13 +211,13 @@ def test_without_suggestions_the_page_says_why_and_auto_is_switched_on_after_a_q
 ) -> None:
     page = visit("workflows/unused?tab=suggestions")
     expect(page.locator(".empty")).to_contain_text("Version 1 has had no executions in the last 14 days")
-    switch, keys = page.get_by_role("switch", name="Auto"), Keys(page)
-    keys.use(switch)
+    switch, hands = page.get_by_role("switch", name="Auto"), Hands(page)
+    hands.use(switch)
     expect(switch).not_to_be_checked()
-    keys.press("Switch it on")
+    hands.press("Switch it on")
     expect(switch).to_be_checked()
     assert planted.client.optimizing.suggestions("unused")["auto"]["on"]
-    keys.use(switch)
+    hands.use(switch)
     expect(switch).not_to_be_checked()
 
 
