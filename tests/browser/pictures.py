@@ -1,6 +1,6 @@
 """Make the pictures of docs/features/console.md: every page, light and dark, of a real cluster with a scene on it.
 
-    python -m tests.browser.pictures [docs/console [cost|moment|templates]]   # with a name: only those of that page
+    python -m tests.browser.pictures [docs/console [cost|moment|suggestions|templates]]   # only those of a page
 
 They are part of the documentation, and no test: look at each before it is committed.
 """
@@ -13,17 +13,19 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 from playwright.sync_api import Page, sync_playwright
 
 from node.identity.master_keys import new_key_text
+from tests.browser import suggestion_scene
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
 from tests.browser.cost_scene import PRICES, oversize, running_out, spending
 from tests.browser.moment_scene import event_of, place_order
 from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
 from tests.browser.shop_scene import shop
-from tests.cluster_process import running_cluster
+from tests.cluster_process import eventually, running_cluster
 from tests.ledger import Behaviour, ledger
 
 SIZE = {"width": 1360, "height": 820}
@@ -81,7 +83,13 @@ def master_key(folder: Path) -> tuple[str, str]:
 def main() -> None:
     folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
     folder.mkdir(parents=True, exist_ok=True)
-    makers = {"shop": of_the_shop, "cost": of_cost, "moment": of_a_moment, "templates": of_templates}
+    makers = {
+        "shop": of_the_shop,
+        "cost": of_cost,
+        "moment": of_a_moment,
+        "templates": of_templates,
+        "suggestions": of_suggestions,
+    }
     for name in sys.argv[2:] or makers:
         makers[name](folder)
 
@@ -108,6 +116,57 @@ def of_templates(folder: Path) -> None:
         page.locator('.react-flow__node[data-id="read"]').click()
         page.wait_for_timeout(1000)
         take(page, folder / "template-dark.webp")
+        browser.close()
+
+
+def of_suggestions(folder: Path) -> None:
+    """A timeout that is too long, in light; in dark, what an earlier one has brought."""
+
+    def orders(count: int) -> list[dict[str, Any]]:
+        return [
+            {"quote_s": 60 if at % 50 == 7 else 0.05, "notify": "bad_address" if at % 4 == 1 else ""}
+            | {"stock": "unknown_item" if at % 10 == 2 else "", "stock_s": 0.2, "notify_s": 0.02}
+            for at in range(count)
+        ]
+
+    with (
+        tempfile.TemporaryDirectory() as data,
+        running_cluster(Path(data), voters=1, options=suggestion_scene.OPTIONS) as cluster,
+        cluster.client() as client,
+        sync_playwright() as running,
+    ):
+        client.register_workflow(suggestion_scene.order(), workflow_id="order")
+        suggestion_scene.start(client, "order", orders(400))
+        suggestion_scene.wait_for_rows(client, 400)
+        found = client.optimizing.look("order")["suggestions"]
+        numbers = {each["title"].split()[-1].strip("`"): each["number"] for each in found}
+        browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        address = cluster.leader().address
+        page = browser.new_page(base_url=address, viewport=SIZE, device_scale_factor=1.5)
+        page.set_default_timeout(WAIT_MS)
+        page.goto(login(address))
+        page.locator("main h1").wait_for()
+        timeout = next(each["number"] for each in found if each["kind"] == "timeouts")
+        page.goto(f"/#/workflows/order?tab=suggestions&suggestion={timeout}")
+        page.locator(".react-flow__node").first.wait_for()
+        page.wait_for_timeout(1000)
+        take(page, folder / "suggestions-light.webp")
+
+        client.optimizing.decline(
+            "order", numbers["unknown_item"], reason="the catalogue is often a minute late"
+        )
+        client.optimizing.try_out("order", [numbers["bad_address"]], steps=[50, 100], every_s=5)
+
+        def is_over() -> bool:
+            suggestion_scene.start(client, "order", orders(5))
+            return client.optimizing.suggestions("order")["trying"] is None
+
+        eventually(is_over, timeout_s=300, what="the end of the release")
+        page.emulate_media(color_scheme="dark")
+        page.goto("/#/workflows/order?tab=suggestions")
+        page.wait_for_timeout(3000)
+        page.get_by_role("region", name="Earlier suggestions").scroll_into_view_if_needed()
+        take(page, folder / "suggestions-dark.webp")
         browser.close()
 
 
