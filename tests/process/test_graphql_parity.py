@@ -357,6 +357,7 @@ OF_THE_MOMENT = of_types(
     Queue="waiting slots handedOut",
     Schedule="lastRun running waiting trigger",
     Scrub="number begunAt nextAt waitsFor",
+    SuggestionEvidence="sql",
 ) | all_but(Migration="id workflowId fromVersion toVersion by reason total")
 """What the second story finds otherwise than the first one, and what the node is still working on."""
 UNDER_WAY = all_but(

@@ -54,6 +54,7 @@ _RENAMED = {
     ("Moment", "origin"): "originId",
     ("OriginLine", "execution"): "executionId",
     ("ForkForecast", "origin"): "originId",
+    **{(name, "id"): "workflowId" for name in ("SuggestionInFull", "SuggestionsPlan", "WhatIf")},
     ("Workflow", "workflow"): "definition",
     ("WorkflowVersion", "workflow"): "definition",
 }
