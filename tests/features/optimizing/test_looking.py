@@ -41,6 +41,21 @@ async def test_they_look_once_an_hour_at_what_was_used_while_a_processor_is_to_s
     assert await rules_asked(3000) == (0, 0)
 
 
+async def test_left_to_itself_the_leader_looks_and_auto_tries_what_is_found(rig, monkeypatch):
+    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: Findings((found("a"),)))
+    await rig.run(20)
+    await rig.calls.set_auto("order", True)
+    rig.wait(3600)
+    running = asyncio.create_task(rig.office.run())
+    try:
+        async with asyncio.timeout(30):
+            while rig.workflow.running is None:
+                await asyncio.sleep(0.01)
+    finally:
+        running.cancel()
+    assert await rig.open() == {1: "trying"}
+
+
 async def test_who_asks_gets_a_look_at_once_and_reading_asks_no_tables(rig):
     await rig.run(20)
     rig.has_processor = False

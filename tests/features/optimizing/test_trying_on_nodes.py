@@ -106,6 +106,18 @@ def test_a_change_that_only_makes_it_slower_is_turned_back_in_its_first_step(ser
 
 
 @soak
+def test_auto_begins_a_release_of_what_a_look_has_found(served):
+    with served.client() as client:
+        client.register_workflow(ORDER, workflow_id="alone")
+        for _ in range(4):
+            run(client, "alone", ["well"] * 15 + ["hangs"] + ["well"] * 15)
+        client.optimizing.set_auto("alone", True)
+        suggested(client, "alone", "timeout 5s -> ")
+        release = eventually(lambda: client.releases.labels("alone").running, timeout_s=30, what="a release")
+        assert (release.share, release.reason.startswith("auto: suggestion 1")) == (5, True)
+
+
+@soak
 def test_a_pipeline_applies_its_folder_while_a_suggestion_is_tried(served, tmp_path):
     def workflows(*words):
         done = run_cli("workflows", *words, str(tmp_path), node=served)
