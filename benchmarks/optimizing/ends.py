@@ -22,15 +22,15 @@ from statistics import median
 from time import monotonic, time
 from typing import Any, Final, NamedTuple
 
-from benchmarks.node_under_test import running_nodes
+from benchmarks.node_under_test import NodeFailed, running_nodes
 from benchmarks.report import machine, print_table
-from thaiyyal.client import Client
+from thaiyyal.client import Client, ClientError
 
 WITHIN: Final = (0.75, 0.85)
 TOLD_MIN: Final = 0.8
 """Of the reads: a range that is hardly ever given would be easy to keep."""
 READS_MIN: Final = 400
-READ_EVERY_S: Final = 3.0
+READ_EVERY_S: Final = 4.0
 QUARTERS: Final = ("night", "morning", "afternoon", "evening")
 
 Json = dict[str, Any]
@@ -227,7 +227,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     how = f"A day is compressed into {given.day_s:g} s" if given.day_s < 86_400 else "Days are not compressed"
     print(f"{how}: one of history, then one that is measured.", flush=True)
-    days = asyncio.run(measure(given.day_s, given.per_s, given.seed))
+    try:
+        days = asyncio.run(measure(given.day_s, given.per_s, given.seed))
+    except* (ClientError, NodeFailed) as errors:
+        sys.exit(f"FAILED: {errors.exceptions[0]}; on a busy machine give a lower --per-s")
     reads = days.reads
     rows = [(id, line_of([read for read in reads if read.workflow == id])) for id in workflows(given.per_s)]
     rows += [

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.scheduler import key_of
+from node.coordinator.leader.usual_times import Use
 from node.coordinator.leader.workers import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.failures import HANDED_OVER
@@ -145,8 +146,8 @@ class Departures:
         cost_s = ready.program.costs_s[ready.attempt.segment]
         if cost_s != UNKNOWN_COST_S:
             return cost_s
-        times = self._leader.expectations.times_of(ready)
-        return None if times is None or times.basis == "type" else times.quantile_s(0.9)
+        times = self._leader.expectations.times_of(ready, Use.STEPS)
+        return None if times is None else times.quantile_s(0.9)
 
     def _ran_s(self, worker: Worker, ready: Ready, now: float) -> float:
         """At most. Of what another leader has handed out it is only known since when it is ready."""

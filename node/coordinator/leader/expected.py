@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.leader.tasks import task_for
-from node.coordinator.leader.usual_times import Usual, UsualTimes
+from node.coordinator.leader.usual_times import Use, Usual, UsualTimes
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.program import Program
@@ -35,13 +35,14 @@ YOUNG_S: Final = 0.5
 expectations_per_s_max: Final = 40
 expectations_at_once_max: Final = 30
 """Expected ends that the leader works out, 2 to 6 ms each; further answers go without one."""
+_OF_TIME: Final = 0.2
+"""Where they take longer, as on a busy machine, it works out as many as take this part of its time."""
 expected_tasks_max: Final = 200
 """Of a node that drains: with more, it is not told when it will be empty."""
 _TOLD_MAX: Final = 1000
 _STAYS: Final = 0.02
 _STAYS_S: Final = (0.1, 10.0)
 """While nothing happens in an execution, its range is told again for this part of the time that is left."""
-_ENTRIES_OF_ONE: Final = 10_000  # a history that costs as much to read as one expectation
 _FAR_S: Final = 10 * 366 * 86_400.0  # no history tells of what lies beyond
 _TAIL: Final = 0.1
 _TELLING_MIN: Final = 5  # attempts that took longer than one under way has so far
@@ -80,7 +81,7 @@ class Expectations:
         told = self._told.get(x.id)
         if told is not None and told.stands == stands and now < told.until:
             return told.end
-        if not self._may_work(x, now):
+        if not self._may_work(now):
             return None
         try:
             end = expected_end(x, state.definitions[x.plan].program, usual, now=now, wall=wall)
@@ -88,6 +89,7 @@ class Expectations:
             about = {"event": "coordinator.end_unknown", "execution_id": x.id}
             log.exception("an expected end cannot be worked out, by a fault of ours", extra=about)
             end = None
+        self._saved -= max(1.0, (leader.cluster_time - now) * expectations_per_s_max / _OF_TIME)
         stays_s = min(max(0.0 if end is None else (end[1] - now) * _STAYS, _STAYS_S[0]), _STAYS_S[1])
         self._told.pop(x.id, None)
         self._told[x.id] = _Told(stands, now + stays_s, end)
@@ -95,17 +97,23 @@ class Expectations:
             del self._told[next(iter(self._told))]
         return end
 
-    def times_of(self, ready: Ready, *, fetch: bool = True, by_size: bool = True) -> Times | None:
+    def times_of(
+        self, ready: Ready, use: Use = Use.TYPES, *, fetch: bool = True, by_size: bool = True
+    ) -> Times | None:
         """Of its task in a runner: with an input of about that size, else of its step, else of its type."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
-        usual = self.usual.of(x, of_steps=True, fetch=fetch)
+        usual = self.usual.of(x, use, fetch=fetch)
         if usual is None:
             return None
         step = program.last_steps[segment]
-        type = program.last_types[segment] if len(program.segments[segment].steps) == 1 else ""
+        type = (
+            program.last_types[segment]
+            if use == Use.TYPES and len(program.segments[segment].steps) == 1
+            else ""
+        )
         size = _size_of(ready) if by_size and step in usual.tasks.by_size else None
         times = usual.tasks.times(step, type, size)
-        if times is None and not self.has_rules(x.tenant):
+        if times is None and type and not self.has_rules(x.tenant):
             return usual.types.times(step, type)
         return times
 
@@ -143,13 +151,10 @@ class Expectations:
         handed = worker.handed.get(key) if worker is not None else None
         return leader.loop_time - handed[0] if handed is not None else leader.cluster_time - attempt.since
 
-    def _may_work(self, x: Execution, now: float) -> bool:
+    def _may_work(self, now: float) -> bool:
         earned = max(now - self._saved_at, 0.0) * expectations_per_s_max
         self._saved, self._saved_at = min(self._saved + earned, expectations_at_once_max), now
-        if self._saved < 1:
-            return False
-        self._saved -= 1 + len(x.journal) / _ENTRIES_OF_ONE
-        return True
+        return self._saved >= 1
 
 
 def is_held(state: State, x: Execution) -> bool:

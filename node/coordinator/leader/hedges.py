@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.scheduler import is_current, key_of
-from node.coordinator.leader.usual_times import Subject, subject_of
+from node.coordinator.leader.usual_times import Kept, Subject, Use, subject_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey
@@ -94,19 +94,26 @@ class Hedging:
         self._saved = min(self._saved + self._settings.hedge_share, _SAVED_MAX)
         self._watch(key, ready, fetch=True)
 
-    def recorded(self, subject: Subject) -> None:
-        """Usual times have come: what was handed out before may be late by them."""
-        for key, ready in list(self._untimed.items()):
-            if subject_of(ready.execution) == subject:
-                del self._untimed[key]
-                self._watch(key, ready, fetch=False)
+    def recorded(self, subject: Subject, kept: Kept) -> None:
+        """Usual times have come: what was handed out before may be late by them. Tables that were behind are asked
+        again for an attempt that still hangs: there may be no next one to ask."""
+        self._watch_untimed(subject, fetch=False)
+        if self._untimed and kept.is_partial:
+            wait_s = kept.old_at - self._leader.cluster_time + 2 * _EARLY_S
+            self._leader.later(max(wait_s, 0.0), lambda: self._watch_untimed(subject, fetch=True))
+
+    def _watch_untimed(self, subject: Subject, *, fetch: bool) -> None:
+        theirs = [each for each in self._untimed.items() if subject_of(each[1].execution) == subject]
+        for key, ready in theirs:
+            del self._untimed[key]
+            self._watch(key, ready, fetch=fetch)
 
     def _watch(self, key: AttemptKey, ready: Ready, *, fetch: bool) -> None:
         sample_min = self._settings.hedge_sample_min
         p95_s = self._durations(ready).p95_s(sample_min)
         if p95_s is None:
-            times = self._leader.expectations.times_of(ready, fetch=fetch, by_size=False)
-            if times is None or times.basis == "type" or times.count < sample_min:
+            times = self._leader.expectations.times_of(ready, Use.STEPS, fetch=fetch, by_size=False)
+            if times is None or times.count < sample_min:
                 self._untimed[key] = ready
                 return
             p95_s = times.quantile_s(0.95)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec import Struct, field
@@ -26,6 +27,14 @@ usual_bytes_max: Final = 8 * 1024 * 1024
 were asked for least lately go."""
 usual_wanted_max: Final = 100
 """Versions that wait for their times; a further one is noted when it is asked for again."""
+
+
+class Use(IntEnum):
+    """What an asker can go by, each with those before it. The tables are asked only where they can tell that much."""
+
+    RUNS = 0
+    STEPS = 1  # also where few executions have ended
+    TYPES = 2  # also where none has
 
 
 class Subject(NamedTuple):
@@ -50,13 +59,14 @@ class Usual(Struct, frozen=True, array_like=True):
 
 class Kept(Struct):
     """`size`: in bytes. `old_at`: cluster time. `mark`: by which the fetcher sees that nothing has happened since.
-    `of_steps`: it was fetched for one who can use the times of steps alone."""
+    `is_partial`: the tables were behind, or have not answered."""
 
     usual: Usual
     size: int
     old_at: float
     mark: object = None
-    of_steps: bool = False
+    use: Use = Use.RUNS
+    is_partial: bool = False
 
 
 def subject_of(x: Execution) -> Subject | None:
@@ -73,26 +83,26 @@ class UsualTimes:
         self._now = now
         self.kept: dict[Subject, Kept] = {}
         self.bytes = 0
-        self._wanted: dict[Subject, bool] = {}
+        self._wanted: dict[Subject, Use] = {}
         self._is_wanted = asyncio.Event()
-        self.on_put: Callable[[Subject], None] = lambda subject: None
+        self.on_put: Callable[[Subject, Kept], None] = lambda subject, kept: None
 
-    def of(self, x: Execution, *, of_steps: bool = False, fetch: bool = True) -> Usual | None:
-        """At once. `of_steps`: the asker has use for times of steps also where few executions have ended."""
+    def of(self, x: Execution, use: Use = Use.RUNS, *, fetch: bool = True) -> Usual | None:
+        """At once."""
         subject = subject_of(x)
         if subject is None:
             return None
         kept = self.kept.pop(subject, None)
         if kept is not None:
             self.kept[subject] = kept  # at the end: used last
-        is_old = kept is None or kept.old_at <= self._now() or (of_steps and not kept.of_steps)
+        is_old = kept is None or kept.old_at <= self._now() or use > kept.use
         if fetch and is_old and (subject in self._wanted or len(self._wanted) < usual_wanted_max):
-            self._wanted[subject] = of_steps or self._wanted.get(subject, False)
+            self._wanted[subject] = max(use, self._wanted.get(subject, use))
             self._is_wanted.set()
         return None if kept is None else kept.usual
 
-    async def wanted(self, count_max: int) -> dict[Subject, bool]:
-        """As soon as there are any: the one that has waited longest and others of its tenant, each with `of_steps`.
+    async def wanted(self, count_max: int) -> dict[Subject, Use]:
+        """As soon as there are any: the one that has waited longest and others of its tenant.
         They stay wanted until they are put, or given up."""
         while not self._wanted:
             self._is_wanted.clear()
@@ -112,7 +122,7 @@ class UsualTimes:
         self.bytes += kept.size
         while len(self.kept) > usual_workflows_max or self.bytes > usual_bytes_max:
             self._drop(next(iter(self.kept)))
-        self.on_put(subject)
+        self.on_put(subject, kept)
 
     def _drop(self, subject: Subject) -> None:
         if (kept := self.kept.pop(subject, None)) is not None:

@@ -9,6 +9,7 @@ import tempfile
 import msgspec
 from msgspec.structs import replace
 
+from node.coordinator.leader.usual_times import Usual
 from node.features.analytics.making.rows import add_rows
 from node.features.analytics.making.timeline import Layout
 from node.features.analytics.schema import Rows
@@ -32,6 +33,8 @@ class Timed:
         self.rows = Rows()
         self.parts = []
         self.queries = []
+        self.is_behind = False
+        """The tables have nothing yet."""
         self.failure = None
         """What the tables raise."""
 
@@ -69,6 +72,8 @@ class Timed:
         self.queries.append(whose.tenant)
         if self.failure is not None:
             raise self.failure
+        if self.is_behind:
+            return Answered([Usual()] * len(inquiry.wanted), Freshness("v1", 0.0))
         with (
             tempfile.TemporaryDirectory() as folder,
             tables_with(folder, self.rows, tenant=whose.tenant) as tables,

@@ -174,12 +174,13 @@ async def test_why_says_of_a_step_that_it_takes_longer_than_others_of_its_size_d
         )
 
 
-@pytest.mark.parametrize(("recorded", "seconds"), [(True, 1.0), (False, 10.0)])
+@pytest.mark.parametrize(("tables", "seconds"), [("whole", 1.0), ("behind", 5.5), ("away", 10.0)])
 @virtual
-async def test_a_new_leader_hedges_its_first_attempt_by_the_recorded_p95(tmp_path, recorded, seconds):
+async def test_a_new_leader_hedges_its_first_attempt_by_the_recorded_p95(tmp_path, tables, seconds):
     async with timed(tmp_path, PLANS, voters=3) as t:
         await t.history("hedged", [(0.5,)] * 30)
-        t.failure = None if recorded else Unavailable("no tables")
+        t.failure = Unavailable("no tables") if tables == "away" else None
+        t.is_behind = tables == "behind"
         t.cluster.elect("v2")
         await t.cluster.until(lambda: all(t.cluster.remote.status_of(id) == "up" for id in t.cluster.all()))
         tries = []
@@ -187,9 +188,12 @@ async def test_a_new_leader_hedges_its_first_attempt_by_the_recorded_p95(tmp_pat
             tries.append(t.now()) or 10 if not tries else 0.5,
             done(plan, 0),
         )
-        view = await t.cluster.ended(await t.start("hedged", 0))
+        id = await t.start("hedged", 0)
+        await asyncio.sleep(0.1)
+        t.is_behind = False
+        view = await t.cluster.ended(id)
         assert view.finished_at - view.created_at == approx(seconds, abs=0.15)
-        assert t.leader.stats()["hedges_total"] == recorded
+        assert t.leader.stats()["hedges_total"] == (tables != "away")
 
 
 @virtual

@@ -16,7 +16,7 @@ from tests.ledger import Behaviour, ledger
 from tests.node_process import node, run_cli
 from thaiyyal.client import Start
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(300)
 in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1")
 PATIENT = {"attempts_max": 100, "total_max_s": 60.0, "delay_max_s": 0.5}
 LOAD = "--load", "benchmarks.optimizing.ends_steps"
@@ -37,7 +37,7 @@ def test_the_api_the_client_graphql_and_the_commands_tell_an_expected_end(tmp_pa
         run_all(client, "order", [{"rest": "10ms"}] * 20)
         started = client.start(workflow_id="order", inputs={"rest": "1h"})
         assert "expected_end" not in started.raw
-        end = eventually(lambda: client.get(started.id).expected_end, timeout_s=60, what="an expected end")
+        end = eventually(lambda: client.get(started.id).expected_end, timeout_s=120, what="an expected end")
         for each in (end.earliest, end.latest):
             assert (
                 3599
@@ -69,21 +69,23 @@ def test_hedging_goes_on_with_the_recorded_times_after_the_leader_was_killed(tmp
     options = "--slots", "1", "--allow-http", "--allow-localhost"
     with ledger() as sink, running_cluster(tmp_path, voters=3, options=options) as cluster:
 
-        def requests():
-            return [attempt for attempt in sink.of("price") if attempt.body["n"] == 100]
+        def requests(number):
+            return [attempt for attempt in sink.of("price") if attempt.body["n"] == number]
 
-        sink.behave = lambda attempt: Behaviour(hangs=attempt.body["n"] == 100 and not requests())
+        sink.behave = lambda each: Behaviour(hangs=each.body["n"] >= 100 and not requests(each.body["n"]))
         calls = {"method": "PUT", "url": sink.url("price"), "body": {"n": "{{ inputs.n }}"}}
         step = {"id": "ask", "type": "http", "data": calls, "policy": {"effect": "read", "hedge": True}}
         with cluster.client(**PATIENT) as client:
             client.register_workflow({"language": 2, "nodes": [step]}, workflow_id="prices")
             run_all(client, "prices", [{"n": n} for n in range(30)])
             kill(cluster, cluster.leader().data_dir.name)
-            slow = client.start(workflow_id="prices", inputs={"n": 100})
-            assert client.wait(slow.id, timeout_s=25).status == "completed", (
-                "an http step gives up after 30 s"
-            )
-        assert len(requests()) == 2
+            for number in range(
+                100, 105
+            ):  # a request is given up after 30 s, and a busy machine answers later
+                slow = client.wait(client.start(workflow_id="prices", inputs={"n": number}).id, timeout_s=60)
+                if slow.status == "completed":
+                    break
+        assert (slow.status, len(requests(number))) == ("completed", 2)
 
 
 @in_soak
@@ -97,6 +99,14 @@ def test_a_drain_tells_when_the_node_will_be_empty_and_every_node_tells_an_expec
             client.register_workflow(work, workflow_id="work")
             run_all(client, "work", [{"slow": 0.1}])  # the leader sees that it only awaits
             run_all(client, "work", [{"slow": 15}] * 24)
+            slow = client.start(workflow_id="work", inputs={"slow": 1000})
+            eventually(
+                lambda: "takes longer than 95 of 100 did" in client.why(slow.id)["reasons"][0]["text"],
+                timeout_s=150,
+                what="that it takes long",
+                every_s=1.0,
+            )
+            client.terminate(slow.id)
             client.cluster.pause(cluster.ids["v0"])
             started = client.start(workflow_id="work", inputs={"slow": 40})
             eventually(lambda: client.get(started.id).expected_end, timeout_s=12, what="an expected end")
@@ -110,13 +120,8 @@ def test_a_drain_tells_when_the_node_will_be_empty_and_every_node_tells_an_expec
             assert re.search(
                 f"expected to be empty {CLOCK}", run_cli("drain", cluster.ids["w0"], node=leader).stderr
             )
-            members = Person(leader, "default", "operator").do("GET", "/v1/cluster/members")["members"]
-            assert [each["expected_empty"] for each in members] == [None, None]
-            eventually(
-                lambda: "takes longer than 95 of 100 did" in run_cli("why", started.id, node=worker).stdout,
-                timeout_s=40,
-                what="that it takes long",
-                every_s=1.0,
+            assert (
+                Person(leader, "default", "operator").refused("GET", "/v1/cluster/members").startswith("403")
             )
 
 

@@ -14,7 +14,7 @@ from node.api.tables import HasTables
 from node.cluster.background import Around, Part
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.expected import is_open_ended
-from node.coordinator.leader.usual_times import Kept, Subject, Usual
+from node.coordinator.leader.usual_times import Kept, Subject, Use, Usual
 from node.coordinator.state.program import Program
 from node.coordinator.state.usage import DAY_S, UsageKey, UsageRow
 from node.errors import ThaiyyalError
@@ -105,19 +105,19 @@ class Expecting(Part):
             took_s = await self.fetch(await times.wanted(_AT_ONCE))
             await asyncio.sleep(min(took_s * _REST, FRESH_S))
 
-    async def fetch(self, subjects: Mapping[Subject, bool]) -> float:
+    async def fetch(self, subjects: Mapping[Subject, Use]) -> float:
         """Those of one tenant; none of them is wanted afterwards. How long the tables took."""
         coordinator = self._coordinator
         assert coordinator is not None, "only a leader wants any"
         times, began = coordinator.leader.expectations.usual, coordinator.cluster_clock.now()
         asked = {
             subject: each
-            for subject, of_steps in subjects.items()
-            if (each := self._to_ask(coordinator, subject, of_steps, began)) is not None
+            for subject, use in subjects.items()
+            if (each := self._to_ask(coordinator, subject, use, began)) is not None
         }
         if not asked:
             return 0.0
-        inquiry = ReadUsualTimes([wanted for wanted, _ in asked.values()])
+        inquiry = ReadUsualTimes([wanted for wanted, _, _ in asked.values()])
         self._counts["queries_total"] += 1
         try:
             answered = await self._ask(inquiry, Whose(next(iter(asked)).tenant))
@@ -126,14 +126,14 @@ class Expecting(Part):
             answered = None
         now = coordinator.cluster_clock.now()
         took_s = max(now - began, 0.0)
-        for place, (subject, (wanted, used)) in enumerate(asked.items()):
+        for place, (subject, (_, used, use)) in enumerate(asked.items()):
             before = times.kept.get(subject)
             usual = answered.value[place] if answered else before.usual if before else _NOTHING
             is_few = usual.executions < FEW and answered is not None
             old_at = now + (FEW_FRESH_S if is_few else max(FRESH_S, took_s * _DEAR))
             is_whole = answered is not None and _is_whole(answered, began)
             size = len(msgspec.msgpack.encode(usual))
-            times.put(subject, Kept(usual, size, old_at, used if is_whole else None, wanted.with_types))
+            times.put(subject, Kept(usual, size, old_at, used, use, not is_whole))
         if answered is not None:
             self._problem = ""
         return took_s
@@ -146,8 +146,8 @@ class Expecting(Part):
         return {"usual_queries_total": self._counts["queries_total"], "usual_bytes": times.bytes}
 
     def _to_ask(
-        self, coordinator: Coordinator, subject: Subject, of_steps: bool, now: float
-    ) -> tuple[Wanted, Used] | None:
+        self, coordinator: Coordinator, subject: Subject, use: Use, now: float
+    ) -> tuple[Wanted, Used, Use] | None:
         """None: the tables have nothing to add, and no process is started to hear that."""
         state, times = coordinator.state, coordinator.leader.expectations.usual
         definition, before = state.definitions.get(subject.plan), times.kept.get(subject)
@@ -155,20 +155,20 @@ class Expecting(Part):
             times.give_up(subject)
             return None
         used = used_by(state.usage.rows, subject, now)
-        if before is not None and before.mark == used and before.of_steps >= of_steps:
+        use = use if before is None else max(use, before.use)
+        if before is not None and (before.mark, before.use, before.is_partial) == (used, use, False):
             times.put(subject, msgspec.structs.replace(before, old_at=now + FEW_FRESH_S))
             return None
-        of_steps = of_steps or (before is not None and before.of_steps)
-        since = used.since if used.executions >= runs_min or used.attempts >= attempts_min else None
-        if not of_steps and used.executions < runs_min:
-            since = None
-        elif since is None and not coordinator.rights.are_given(subject.tenant):
+        since = None
+        if used.executions >= runs_min or (use >= Use.STEPS and used.attempts >= attempts_min):
+            since = used.since
+        elif use == Use.TYPES and not coordinator.rights.are_given(subject.tenant):
             since = _since_for_types(state.usage.rows, subject.tenant, now)
         if since is None:
-            times.put(subject, Kept(_NOTHING, 0, now + 1.0, None, of_steps))
+            times.put(subject, Kept(_NOTHING, 0, now + 1.0, None, use))
             return None
-        tasks = tasks_of(definition.program)
-        return Wanted(subject.workflow, subject.version, tasks, min(since, used.since), of_steps), used
+        tasks, since = tasks_of(definition.program), min(since, used.since)
+        return Wanted(subject.workflow, subject.version, tasks, since, use == Use.TYPES), used, use
 
     def _note(self, problem: str) -> None:
         if not self._problem:
