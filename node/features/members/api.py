@@ -97,7 +97,7 @@ async def list_members(call: Call) -> AnyReply:
     """
     call.query()
     members = await call.node.admin.members()
-    return Reply(as_json({"members": [_member(call, each) for each in sorted(members, key=_order)]}))
+    return Reply(as_json({"members": [_member(member) for member in sorted(members, key=_order)]}))
 
 
 @Route(
@@ -118,7 +118,7 @@ async def drain(call: Call) -> AnyReply:
         raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
     with _advised(_MEMBERS_LIST):
         view = await call.node.admin.drain(_node(call), on=fields.on, within_s=fields.within_s)
-    return Reply(as_json(_member(call, view)), status=202)
+    return Reply(as_json(_member(view)), status=202)
 
 
 @Route(
@@ -135,7 +135,7 @@ async def pause(call: Call) -> AnyReply:
     """Give a node no new tasks, or give it some again; it stays, as leader and voter too."""
     fields = await call.read(PauseBody)
     view = await call.node.admin.pause(_node(call), on=fields.on, by=fields.by, reason=fields.reason)
-    return Reply(as_json(_member(call, view)), status=202)
+    return Reply(as_json(_member(view)), status=202)
 
 
 @Route(
@@ -300,11 +300,10 @@ def _order(member: MemberView) -> tuple[int, str]:
     return _VOTES[member.vote], member.id
 
 
-def _member(call: Call, member: MemberView) -> dict[str, Any]:
+def _member(member: MemberView) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(member)
     document["joined_at"] = time_text(member.joined_at)
-    # the times of all tenants' steps are in it
-    document["expected_empty"] = range_object(member.expected_empty if call.caller.everywhere else None)
+    document["expected_empty"] = range_object(member.expected_empty)
     if member.gone_by is not None:
         document["gone_by"] = time_text(member.gone_by)
     if member.paused_since is not None:

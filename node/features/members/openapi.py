@@ -117,8 +117,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "drained": {"type": "boolean"},
             "expected_empty": {
                 "anyOf": [ref("ExpectedTime"), {"type": "null"}],
-                "description": "Of a node that drains: when its last task ends. null: too little is known of one of "
-                "them, or the caller's role is for one tenant.",
+                "description": "Of a node that drains: when its last task ends. null: too little is known of one.",
             },
             "gone_by": {**TIME_OR_NULL, "description": "Of a drain with `within_s`."},
             "version": TEXT,
