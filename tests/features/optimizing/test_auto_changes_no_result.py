@@ -90,6 +90,8 @@ def suggested(payload):
     for number, (execution, *_) in enumerate(run(payload, RECORDED), 1):
         execution.workflow_id, execution.workflow_version, execution.number = history.workflow, 1, number
         add_rows(history.rows, execution, layout)
+    for row in history.rows.steps:  # steps are timed by the real clock, so virtual time counts as their way
+        row.ran_s, row.queued_s = row.ran_s + row.queued_s, 0.0
     return [found for kind in KINDS for found in history.found(kind, payload, control=control)]
 
 
