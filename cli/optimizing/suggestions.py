@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import shlex
 import sys
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import click
@@ -22,8 +24,10 @@ from cli.output import age_text, note, one_line, print_json, shown, tell
 from cli.workflow_git import change_lines, print_lines
 from cli.workflow_git_files import as_received
 from thaiyyal.analytics import Answer
-from thaiyyal.client import ApiError, Client
+from thaiyyal.client import ApiError, Client, ClientError
 from workflow.versions.difference import difference
+
+_BEHIND: Final = timedelta(seconds=5)
 
 
 @click.command("list")
@@ -60,6 +64,8 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
         raise exits.Stop(one_line(found["missing"]), exits.REFUSED)
     if not as_json:
         _print_all(found)
+        if not found["suggestions"]:
+            _tell_if_behind(addresses)
     for problem in found["problems"]:
         note(one_line(problem))
 
@@ -90,12 +96,21 @@ def _print_all(found: Answer) -> None:
         note(f"look at one: {typed('show', id, found['suggestions'][0]['number'])}")
 
 
+def _tell_if_behind(addresses: list[str]) -> None:
+    """On a busy node the tables lack what has just ended."""
+    with suppress(ClientError):  # it is only a hint
+        until = asked(addresses, lambda client: client.analytics.sql("SELECT 1")).complete_until
+        if datetime.now(UTC) - datetime.fromisoformat(until) > _BEHIND:
+            note(
+                f"the tables of analytics are behind: what has ended since {age_text(until)} does not count yet"
+            )
+
+
 def _tell_why_none(found: Answer) -> None:
     name, count = f"{found['id']}@{found['version']}", found["executions"]
     has = f"{counted(count, 'execution')} in the last 14 days"
     if not count:
-        note(f"nothing to suggest yet: no execution of {name} is known from the last 14 days")
-        note("one that has just ended takes some seconds to count")
+        note(f"nothing to suggest yet: no execution of {name} has ended in the last 14 days")
         if not found["outcomes"]:
             note(f"start one with: thaiyyal-node run --id {shlex.quote(found['id'])}")
     elif count < found["executions_min"]:
