@@ -28,6 +28,7 @@ from node.features.optimizing.paper.outcome import OFF_MAX
 from thaiyyal import Client
 
 WHAT_IF_S_MAX: Final = 10.0
+_APART_S: Final = 1.0
 CLUSTERS: Final = ((1, 2), (1, 4), (1, 8), (2, 2), (4, 2))
 """(nodes, slots of each)."""
 
@@ -89,7 +90,7 @@ def loops(seconds: float, chance: random.Random) -> list[Start]:
             "loops",
             {"items": [chance.uniform(0.04, 0.1) for _ in range(2 + at % 7)]},
         )
-        for at in range(max(round(seconds * 3.5), 20))
+        for at in range(max(round(seconds * 3), 20))
     ]
     other: list[Start] = [
         (chance.uniform(0, seconds), "beside", {"s": 0.2}) for _ in range(round(seconds * 2.5))
@@ -133,10 +134,13 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, Ran]:
     ):
         for name, workflow in WORKFLOWS.items():
             await client.register_workflow(workflow, workflow_id=name)
-        for _ in range(3):  # until every runner is there
+        for _ in range(2):  # until every runner is there
             await _run(client, [(0.0, "warm", {})] * 2 * nodes * slots)
-        for load in LOADS.values():
-            await _run(client, load(seconds, random.Random(1)))
+        await asyncio.sleep(_APART_S)
+        for load in LOADS.values():  # at the same distance on every cluster: each is other work to the next
+            await asyncio.gather(
+                _run(client, load(seconds, random.Random(1))), asyncio.sleep(seconds + _APART_S / 2)
+            )
         await _wait_for_tables(client)
         found = {}
         for name in LOADS:

@@ -86,6 +86,7 @@ from node.features.optimizing.finding import attempts_looked_at_max, found_by_ru
 from node.features.optimizing.inquiries import other_versions_max, rule_s_max
 from node.features.optimizing.offers import offers_max
 from node.features.optimizing.office import looks_waiting_max
+from node.features.optimizing.paper import outcome as paper
 from node.features.optimizing.questions import look_s_max
 from node.features.optimizing.rules._graph import steps_reshaped_max
 from node.features.optimizing.rules.concurrency import limits_looked_at_max
@@ -318,6 +319,20 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         "that `optimize auto` acts for a login other than a token or the node's own user",
     ),
     ("usual_days_max", usual_days_max, "in which the executions have ended that tell usual times"),
+    ("replayed_executions_max", paper.replayed_executions_max, "by a what-if: the last ones"),
+    (
+        "replayed_attempts_max",
+        paper.replayed_attempts_max,
+        "of these; fewer at a higher rate, or above 10 workers",
+    ),
+    (
+        "attempts_beside_max",
+        paper.attempts_beside_max,
+        "of other work meanwhile; with more, fewer are replayed",
+    ),
+    ("paper_workers_max", paper.paper_workers_max, "in a what-if"),
+    ("paper_slots_max", paper.paper_slots_max, "of each of these"),
+    ("paper_rate_max", paper.paper_rate_max, "times the recorded arrivals; a hundredth of them at least"),
     ("rule_s_max", rule_s_max, "of one rule; what it has found until then counts"),
     ("attempts_looked_at_max", attempts_looked_at_max, "of a workflow, by one rule: the newest"),
     ("steps_looked_at_max", steps_looked_at_max, "by one rule: those with the most time"),

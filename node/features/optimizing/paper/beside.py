@@ -38,7 +38,7 @@ class Asked(Struct, frozen=True):
     tenant: str | None = None
 
 
-class Held(Struct, frozen=True, array_like=True, gc=False):
+class Held(Struct, frozen=True, gc=False):
     """A task. `after`: the one that it followed; -1: none. `lane`: its place in `Beside.lanes`."""
 
     ready: float
@@ -49,7 +49,7 @@ class Held(Struct, frozen=True, array_like=True, gc=False):
     node: str
 
 
-class OtherLane(Struct, frozen=True, array_like=True):
+class OtherLane(Struct, frozen=True):
     """`nodes`: all that ran its step."""
 
     queue: str
@@ -57,7 +57,7 @@ class OtherLane(Struct, frozen=True, array_like=True):
     nodes: tuple[str, ...]
 
 
-class Other(Struct, frozen=True, array_like=True):
+class Other(Struct, frozen=True):
     """An execution. `child`: its id, if a replayed one has started it. `flow`: a number for its tenant, 0 for ours."""
 
     child: str

@@ -24,7 +24,7 @@ _QUOTED: Final = re.compile(r"'[^']*'|\"[^\"]*\"")
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class Throttle:
     """`concurrency` and `rate`, each with the name under which it is shared. Keys that depend on inputs are not
     recorded: `unknown` has all limits of a policy with such a key, and they cannot be replayed."""
 
@@ -44,7 +44,7 @@ class Leg:
     steps: tuple[str, ...]
     labels: tuple[Labels, Labels]
     claim: Claim | None
-    limits: Limits
+    limits: Throttle
     bound_s: float  # of an attempt
     caught_by: frozenset[int]  # segments that take its failure
     loop: str  # its type, or ""
@@ -107,14 +107,14 @@ def _whole(data: Mapping[str, Any], name: str, default: int) -> int | None:
     return default if value is None else int(value) if type(value) in (int, float) else None
 
 
-def _limits(program: Program, slot: SlotRule | None, rate: RateRule | None) -> Limits:
+def _limits(program: Program, slot: SlotRule | None, rate: RateRule | None) -> Throttle:
     def name(rule: SlotRule | RateRule) -> str:
         return f"key {program.keys[rule.key]}" if rule.key >= 0 else f"step {rule.name}"
 
     keys = [program.keys[rule.key] for rule in (slot, rate) if rule is not None and rule.key >= 0]
-    found = Limits(
+    found = Throttle(
         None if slot is None else (name(slot), slot.most, slot.on_full),
         None if rate is None else (name(rate), rate.burst, rate.window_s),
     )
     is_known = not any(_VARIES.search(_QUOTED.sub("", key)) for key in keys)
-    return found if is_known else Limits(unknown=(found.slot, found.rate))
+    return found if is_known else Throttle(unknown=(found.slot, found.rate))

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from node.features.optimizing.outline import GUARDS
-from node.features.optimizing.paper.course import LOOPS, Course, Limits
+from node.features.optimizing.paper.course import LOOPS, Course, Throttle
 from node.features.optimizing.paper.load import Call, History, Service, at_once, at_once_alone
 from node.features.optimizing.paper.recording import Recording
 
@@ -74,7 +74,7 @@ def why_beyond(
     return service.why_too_many(needed, history, beyond)
 
 
-def _lets_more(before: Limits, after: Limits) -> bool:
+def _lets_more(before: Throttle, after: Throttle) -> bool:
     if before.unknown:
         return before != after
     return before.slot is not None and (after.slot is None or after.slot[1] > before.slot[1])

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from node.coordinator.state.program import Program
-from node.features.optimizing.paper.attempts import Attempts, Source, Walk
-from node.features.optimizing.paper.cluster import Callee, Task, execution_for
+from node.features.optimizing.paper.attempts import Attempts
+from node.features.optimizing.paper.cluster import Callee, Task
 from node.features.optimizing.paper.course import Course, Leg
 from node.features.optimizing.paper.limits import Limiter, Ticket
 from node.features.optimizing.paper.others import Others
-from node.features.optimizing.paper.recording import Path, Record, Recording, Try
+from node.features.optimizing.paper.recording import Record, Recording, Try
+from node.features.optimizing.paper.runs import Job, Run, Scope
 from node.features.optimizing.paper.stations import Stations
 
 _BUNDLES_MAX: Final = 200
@@ -20,68 +20,6 @@ _BUNDLES_MAX: Final = 200
 _NOTHING: Final = Try(0.0)
 _REFUSED: Final = Try(0.0, "cut", "limit_exceeded")
 _NOT_TAKEN: Final = Try(0.0, "cut", "schedule_to_start")
-
-
-class Run(Walk):
-    """An execution. `ended` is infinite until it has."""
-
-    __slots__ = ("accepted", "attempts", "ended", "execution", "has_failed", "root", "ticket")
-
-    def __init__(self, record: Record, accepted: float, number: int) -> None:
-        super().__init__(record)
-        self.accepted = accepted
-        self.ended = math.inf
-        self.execution = execution_for(number, record.priority)
-        self.has_failed = False
-        self.attempts = 0
-        self.root: _Scope | None = None
-        self.ticket: Ticket | None = None
-
-
-class _Scope:
-    """The root, or the body of a loop for one item."""
-
-    __slots__ = ("is_over", "jobs", "joins", "left", "loop", "path", "results", "run")
-
-    def __init__(self, run: Run, path: Path, loop: _Job | None, size: int) -> None:
-        self.run = run
-        self.path = path
-        self.loop = loop
-        self.left = size
-        self.joins: dict[int, int] = {}
-        self.results: dict[str, Source | None] = {}
-        self.jobs: dict[int, _Job] = {}
-        self.is_over = False
-
-
-class _Job:
-    """An open segment. `made`: the attempt of `step`, the last one that runs in this attempt of the segment."""
-
-    __slots__ = (
-        "done", "failed", "failures", "head", "is_over", "items", "leg", "made", "next", "ran_s", "scope", "step",
-        "steps", "tasks", "ticket", "way_s",
-    )  # fmt: skip
-    step: str
-    head: Try
-    made: Try
-    ran_s: float
-    way_s: float
-    # of a loop
-    items: dict[_Scope, None]
-    done: set[int]
-    next: int
-    failed: int
-
-    def __init__(self, scope: _Scope, leg: Leg, steps: list[tuple[str, Source]]) -> None:
-        self.scope = scope
-        self.leg = leg
-        self.steps = steps
-        self.failures = 0
-        self.tasks: list[Task] = []
-        self.ticket: Ticket | None = None
-        self.is_over = False
-        if leg.loop:
-            self.items, self.done = {}, set()
 
 
 class Flow:
@@ -147,7 +85,7 @@ class Flow:
             self._enter(run)
 
     def _enter(self, run: Run) -> None:
-        run.root = _Scope(run, (), None, self._program.scope_size[0])
+        run.root = Scope(run, (), None, self._program.scope_size[0])
         self._open(run.root, list(self._program.roots[0]))
 
     def _finish(self, run: Run, *, has_failed: bool) -> None:
@@ -158,13 +96,13 @@ class Flow:
             self._limiter.give_back(run.ticket)
         run.root = run.ticket = None
 
-    def _open(self, scope: _Scope, segments: list[int]) -> None:
+    def _open(self, scope: Scope, segments: list[int]) -> None:
         """All that these wait for is resolved. The list grows by what follows those that are skipped."""
         for segment in segments:
             leg = self._course.legs[segment]
             steps = self._attempts.steps_of(scope.run, leg, scope.path, scope.results)
             if steps or self._program.level == 1:
-                job = scope.jobs[segment] = _Job(scope, leg, steps)
+                job = scope.jobs[segment] = Job(scope, leg, steps)
                 self._attempt(job)
                 if scope.is_over:
                     return
@@ -173,7 +111,7 @@ class Flow:
         if not scope.left:
             self._close(scope, has_failed=False)
 
-    def _resolve(self, scope: _Scope, segment: int) -> list[int]:
+    def _resolve(self, scope: Scope, segment: int) -> list[int]:
         scope.left -= 1
         following = []
         for edge in self._program.edges_out[segment]:
@@ -184,7 +122,7 @@ class Flow:
                 following.append(edge.target)
         return following
 
-    def _close(self, scope: _Scope, *, has_failed: bool) -> None:
+    def _close(self, scope: Scope, *, has_failed: bool) -> None:
         if scope.is_over:
             return
         if scope.loop is None:
@@ -193,14 +131,14 @@ class Flow:
         self._stop(scope)
         self._cluster.at(self._cluster.now, self._item_ended, (scope, has_failed))
 
-    def _stop(self, scope: _Scope) -> None:
+    def _stop(self, scope: Scope) -> None:
         scope.is_over = True
         for job in scope.jobs.values():
             job.is_over = True
             self._let_go(job)
         scope.jobs.clear()
 
-    def _let_go(self, job: _Job) -> None:
+    def _let_go(self, job: Job) -> None:
         """Of all that its attempt has."""
         for task in job.tasks:
             if not task.is_over:
@@ -216,7 +154,7 @@ class Flow:
 
     # ---- attempts ----
 
-    def _attempt(self, job: _Job) -> None:
+    def _attempt(self, job: Job) -> None:
         if job.is_over:
             return
         scope, leg = job.scope, job.leg
@@ -259,7 +197,7 @@ class Flow:
         else:
             self._begin(job, held_s)
 
-    def _begin(self, job: _Job, held_s: float) -> None:
+    def _begin(self, job: Job, held_s: float) -> None:
         if job.leg.loop:
             self._visit(job, 0.0, self._spawn, held_s)
         elif self._program.segments[job.leg.index].effect == "wait":
@@ -273,7 +211,7 @@ class Flow:
 
     def _visit(
         self,
-        job: _Job,
+        job: Job,
         ran_s: float,
         then: Callable[[Task], None],
         held_s: float = 0.0,
@@ -301,17 +239,17 @@ class Flow:
         if not (head.child and self._others.start_child(head.child, head.child_at, go_on)):
             go_on(0.0)
 
-    def _resume(self, job: _Job) -> None:
+    def _resume(self, job: Job) -> None:
         if not job.is_over:
             self._visit(job, job.ran_s, self._ended)
 
-    def _refuse(self, job: _Job) -> None:
+    def _refuse(self, job: Job) -> None:
         if not job.is_over:
             self._cluster.count()
             self._fail(job, _REFUSED)
 
     def _ended(self, task: Task) -> None:
-        job: _Job = task.owner
+        job: Job = task.owner
         made = job.made
         if task.is_overdue:
             self._fail(job, _NOT_TAKEN)
@@ -321,14 +259,14 @@ class Flow:
         else:
             self._done(job)
 
-    def _done(self, job: _Job) -> None:
+    def _done(self, job: Job) -> None:
         if job.is_over:
             return
         self._let_go(job)
         del job.scope.jobs[job.leg.index]
         self._open(job.scope, self._resolve(job.scope, job.leg.index))
 
-    def _fail(self, job: _Job, made: Try) -> None:
+    def _fail(self, job: Job, made: Try) -> None:
         scope, cluster = job.scope, self._cluster
         self._let_go(job)
         scope.run.has_left = True
@@ -355,27 +293,27 @@ class Flow:
     # ---- loops ----
 
     def _spawn(self, task: Task) -> None:
-        job: _Job = task.owner
+        job: Job = task.owner
         job.next = job.failed = 0
         if job.head.summed_s:
             self._bundle(job)
         else:
             self._fill(job)
 
-    def _fill(self, job: _Job) -> None:
+    def _fill(self, job: Job) -> None:
         program, scope = self._program, job.scope
         body = program.segments[job.leg.index].body or 0
         while job.next < job.head.items and len(job.items) < self._at_once[job.leg.index] and not job.is_over:
             job.next += 1
             if job.next - 1 not in job.done:
                 self._cluster.count()
-                item = _Scope(scope.run, (*scope.path, job.next - 1), job, program.scope_size.get(body, 0))
+                item = Scope(scope.run, (*scope.path, job.next - 1), job, program.scope_size.get(body, 0))
                 job.items[item] = None
                 self._open(item, list(program.roots.get(body, ())))
         if not job.items:
             self._resume(job)
 
-    def _item_ended(self, ended: tuple[_Scope, bool]) -> None:
+    def _item_ended(self, ended: tuple[Scope, bool]) -> None:
         item, has_failed = ended
         job = item.loop
         if job is None or item not in job.items:
@@ -396,7 +334,7 @@ class Flow:
         else:
             self._fill(job)
 
-    def _bundle(self, job: _Job) -> None:
+    def _bundle(self, job: Job) -> None:
         """What its items ran goes to workers in a few pieces, and the rest of the recorded time is their way."""
         head, loop = job.head, job.leg.steps[0]
         body = self._course.outline.body_of(loop)

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 
 from node.features.optimizing.paper.cluster import Cluster
-from node.features.optimizing.paper.course import Limits
+from node.features.optimizing.paper.course import Throttle
 
 
 class Ticket:
@@ -16,7 +16,7 @@ class Ticket:
     __slots__ = ("cancel", "go", "is_over", "limits", "refuse")
 
     def __init__(
-        self, limits: Limits, go: Callable[[], None], refuse: Callable[[], None], cancel: Callable[[], None]
+        self, limits: Throttle, go: Callable[[], None], refuse: Callable[[], None], cancel: Callable[[], None]
     ) -> None:
         self.limits = limits
         self.go = go

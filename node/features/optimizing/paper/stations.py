@@ -167,11 +167,15 @@ class Stations:
                 is_near = slots and 0.88 * slots <= level <= slots + 0.1
                 if is_near and (slots == told or self._peak(tasks) <= slots):
                     return slots, True
-        return self._peak(tasks), False
+        peak = self._peak(tasks)
+        if peak > told > 0:  # its word counts for more than a moment in which reports were late
+            usual = sorted(levels.mean(begin, end) for begin, end, _ in tasks)[len(tasks) * 9 // 10]
+            return (peak if usual > told + 0.5 else told), False
+        return peak, False
 
     @staticmethod
     def _peak(tasks: list[_Task]) -> int:
-        """That is certain, however late reports were."""
+        """Of the middles of tasks, which late reports hardly shift."""
         cut = [(begin, end, max((end - begin) / 4, _RAN_S_MIN)) for begin, end, _ in tasks]
         return Levels((begin + margin, end - margin) for begin, end, margin in cut).peak
 
