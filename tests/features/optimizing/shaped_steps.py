@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 
 from thaiyyal import step_type
 
+GRIND_S = 0.05
+
 
 @step_type("price_of", effect="read")
-async def price_of(sku, *, ms=0):
+async def price_of(sku, *, ms=0, kib=0):
     await asyncio.sleep(ms / 1000)
-    return {"sku": sku, "price": len(str(sku))}
+    return {"sku": sku, "price": len(str(sku)), "about": "x" * 1024 * kib}
 
 
 @step_type("rate_of", effect="read")
@@ -29,5 +30,5 @@ async def put_away(value):
 @step_type("grind", effect="read")
 def grind(*, mib=0):
     held = b"x" * (mib << 20)
-    time.sleep(float(os.environ.get("GRIND_S", "0.01")))
+    time.sleep(GRIND_S)
     return len(held)

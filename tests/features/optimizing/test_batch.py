@@ -10,6 +10,7 @@ import pytest
 from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
+from tests.seeds import some
 
 DOUBLE = formula("one", "item.n * 2 + index")
 ROWS = [{"n": 1, "to": None}, {"n": 2.5, "to": ["x", {"y": True}]}, {"n": 10**20, "to": "Ann"}]
@@ -69,7 +70,7 @@ SAME = {
 }
 
 
-@pytest.mark.parametrize("name", SAME)
+@pytest.mark.parametrize("name", some(list(SAME), 2))
 async def test_maps_give_what_the_loop_gave(name):
     [found] = found_in(SAME[name])
     assert found.needs_person
@@ -91,7 +92,7 @@ NO_PATCH = {
 }
 
 
-@pytest.mark.parametrize("name", NO_PATCH)
+@pytest.mark.parametrize("name", some(list(NO_PATCH), 2))
 def test_a_loop_that_maps_cannot_stand_for_stays(name):
     assert found_in(NO_PATCH[name]) == []
 

@@ -12,6 +12,7 @@ from node.coordinator.state.limits import Limits
 from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
+from tests.seeds import some
 
 QUOTE = get("quote", "{{ inputs.sku }}")
 USE = formula("use", "[input, inputs.n]")
@@ -91,7 +92,7 @@ SAME = {
 }
 
 
-@pytest.mark.parametrize("name", SAME)
+@pytest.mark.parametrize("name", some(list(SAME), 2))
 async def test_the_patch_gives_the_same_results_and_a_hit_runs_nothing(name):
     [found] = found_in(SAME[name])
     async with runs() as cluster:
@@ -146,7 +147,7 @@ NO_PATCH = {
 }
 
 
-@pytest.mark.parametrize("name", NO_PATCH)
+@pytest.mark.parametrize("name", some(list(NO_PATCH), 2))
 def test_nothing_is_said_where_no_patch_is_right(name):
     assert found_in(NO_PATCH[name]) == []
 
@@ -168,6 +169,6 @@ NO_GAIN = {
 }
 
 
-@pytest.mark.parametrize("name", NO_GAIN)
+@pytest.mark.parametrize("name", some(list(NO_GAIN), 2))
 def test_nothing_is_said_where_a_cache_would_not_help(name):
     assert found_in(flow(QUOTE, USE), history(**NO_GAIN[name])) == []

@@ -145,3 +145,24 @@ async def test_a_part_that_is_copied_from_another_voter_brings_no_sealed_hash_ba
         await first.take()
         assert sum(second.adopt(first, part) for part in first.parts()) == 2
         assert second.sql("SELECT DISTINCT input_hash FROM steps") == [(None,)]
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="one more node")
+def test_a_tenant_whose_values_are_sealed_has_no_hashes(tmp_path):
+    (tmp_path / "key").write_text(new_key_text(os.urandom(32)))
+    options = (
+        "--slots",
+        "1",
+        "--load",
+        STEPS,
+        "--master-key-file",
+        str(tmp_path / "key"),
+        "--encrypt-payloads",
+    )
+    with node(tmp_path / "n", *options) as served, served.client() as client:
+        client.register_workflow(ORDER, workflow_id="order")
+        client.wait(client.start(workflow_id="order", inputs={"email": "ann"}).id)
+        wait_fresh(served)
+        assert rows(served, "SELECT status, input_hash FROM steps WHERE step = 'quote'") == [
+            ["completed", None]
+        ]

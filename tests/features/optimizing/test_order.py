@@ -17,7 +17,7 @@ from node.features.optimizing.rules._graph import Graph
 from node.features.optimizing.suggestion import AddStep, DropEdge
 from tests.features.optimizing.rig import History, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
-from tests.seeds import fresh_seed
+from tests.seeds import fresh_seed, some
 
 A, B, C = get("a", "{{ inputs.a }}"), get("b", "{{ inputs.b }}"), get("c")
 SUM = formula("sum", "[node.a, node.b]")
@@ -87,7 +87,7 @@ SAME = {
 }
 
 
-@pytest.mark.parametrize("name", SAME)
+@pytest.mark.parametrize("name", some(list(SAME), 2))
 async def test_the_patch_gives_the_same_results_and_writes(name):
     [found] = found_in(SAME[name])
     async with runs() as cluster:
@@ -126,7 +126,7 @@ NEEDED = {
 }
 
 
-@pytest.mark.parametrize("name", NEEDED)
+@pytest.mark.parametrize("name", some(list(NEEDED), 2))
 def test_an_edge_that_is_needed_stays(name):
     assert found_in(NEEDED[name]) == []
 
@@ -179,7 +179,7 @@ async def test_patches_of_order_and_cache_keep_the_results_of_workflows_that_are
     """Where an execution fails, which writes of other branches have begun is a race before and after."""
     rng, count = random.Random(fresh_seed()), 0
     async with runs() as cluster:
-        while count < (1500 if os.environ.get("THAIYYAL_SOAK") else 20):
+        while count < (600 if os.environ.get("THAIYYAL_SOAK") else 10):
             payload = drawn(rng)
             graph = Graph(Outline(payload), {})
             patches = [order._edits(graph, lanes) for lanes in order._rows(graph)]

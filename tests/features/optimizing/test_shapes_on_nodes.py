@@ -26,6 +26,10 @@ PLANTED = {
     "cache": flow(
         step("quote", "price_of", sku="{{ inputs.n % 4 }}", ms=150), formula("use", "[input, inputs.n]")
     ),
+    "cache-big": flow(
+        step("quote", "price_of", sku="{{ inputs.n % 4 }}", ms=400, kib=100),
+        formula("use", "sha256(toJson(input))"),
+    ),
     "batch": flow(
         step("each", "for_each", items="{{ range(200) }}"),
         formula("one", "item * inputs.n"),
@@ -37,7 +41,7 @@ PLANTED = {
     "placement": flow(step("render", "grind")),
     "sizes": flow(step("train", "grind", {"resources": {"cpu": 1, "memory": "1GiB"}}, mib=30)),
 }
-COUNTS, AT_ONCE = {"sizes": 100, "placement": 80}, {"sizes": 2, "placement": 2}
+COUNTS, AT_ONCE = {"sizes": 100, "placement": 60}, {"sizes": 2, "placement": 2}
 MEASURES = {
     "mean_s": "ran_s + queued_s + limited_s + waited_s + retried_s",
     "attempts": "1",
@@ -50,9 +54,10 @@ MEASURES = {
 def served(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("shapes"), options=("--slots", "2", "--load", STEPS))
     try:
-        for name, kind, seconds in (("v0", "slow", "0.3"), ("w0", "fast", "0.05")):
-            cluster.env = {"GRIND_S": seconds}
-            cluster.add(name, options=("--labels", f"class={kind}"))
+        cluster.add(
+            "v0", options=("--labels", "class=slow", "--load", "tests.features.optimizing.slow_machine")
+        )
+        cluster.add("w0", options=("--labels", "class=fast"))
         cluster.wait_formed(voters=1, up=2)
         prices = [
             {"labels": {"class": "slow"}, "per_hour": "1"},
@@ -64,13 +69,19 @@ def served(tmp_path_factory):
         cluster.close()
 
 
-def run(served, id, definition):
+def run(served, id, definition, *, in_turns=False):
+    """`in_turns`: one node is paused, then the other. An idle cluster gives all to one of them."""
     count, at_once, results = COUNTS.get(id, 50), AT_ONCE.get(id, 1), []
     with served.client() as client:
         client.register_workflow(definition, workflow_id=id)
+        members = [each["id"] for each in served.request("GET", "/v1/cluster/members")["members"]]
         for first in range(0, count, at_once):
+            for at, member in enumerate(members if in_turns and first % 10 == 0 else ()):
+                client.cluster.pause(member, on=first // 10 % 2 == at)
             started = client.batch([Start(workflow_id=id, inputs={"n": first + at}) for at in range(at_once)])
             results += [client.wait(each.id).final_output for each in started]
+        for member in members if in_turns else ():
+            client.cluster.pause(member, on=False)
     wait_fresh(served)
     return results
 
@@ -85,7 +96,8 @@ def measured(served, id, promise):
 
 @pytest.mark.parametrize("id", PLANTED)
 def test_a_planted_fault_is_found_and_its_patch_gains(served, id):
-    results, path = run(served, id, json.loads(PLANTED[id])), f"/v1/workflows/{id}/suggestions"
+    results = run(served, id, json.loads(PLANTED[id]), in_turns=id == "placement")
+    path = f"/v1/workflows/{id}/suggestions"
     looked = served.request("POST", f"{path}/look", timeout_s=120)
     assert not looked["problems"]
     [found] = [each for each in looked["suggestions"] if each["kind"] == id.partition("-")[0]]

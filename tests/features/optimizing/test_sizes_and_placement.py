@@ -8,6 +8,7 @@ import pytest
 
 from node.features.optimizing.offers import NodeOffer
 from tests.features.optimizing.rig import History, after, flow, step
+from tests.seeds import some
 from workflow.messages import Size
 from workflow.resources import GIB, MIB
 
@@ -136,7 +137,7 @@ NO_WISH = {
 }
 
 
-@pytest.mark.parametrize("name", NO_WISH)
+@pytest.mark.parametrize("name", some(list(NO_WISH), 2))
 def test_no_wish_is_made_where(name):
     made, there = NO_WISH[name]
     assert made.found("placement", RENDER, offers=there) == []

@@ -24,7 +24,6 @@ _ATTEMPTS_MIN: Final = 20
 _SURE: Final = 3.0
 """Standard errors: many steps are looked at, and the best of several classes is taken."""
 _DEARER_MAX: Final = 1.05
-_FILLED_MAX: Final = 0.8
 _DRIFT: Final = 0.1
 
 Row = Mapping[str, Any]
@@ -55,15 +54,12 @@ WITH attempts AS (
   SELECT *, count(DISTINCT node_class) OVER (PARTITION BY date_trunc('hour', ended_at)) > 1 AS compared
   FROM steps WHERE {look.attempts()}
   AND step = {quoted(step.id)} AND node_class IN ({listed(offers)})
-), changes AS (
-  SELECT unnest([epoch(ready_at), epoch(ended_at)]) AS moment, unnest([1, -1]) AS change FROM attempts
-), levels AS (SELECT change, sum(change) OVER (ORDER BY moment, change) AS level FROM changes)
+)
 SELECT node_class AS class, count(*) AS attempts,
   count(*) FILTER (status <> 'completed') AS failed,
   round(avg(ran_s), 5) AS ran_s, round(stddev_pop(ran_s), 5) AS deviation_s,
   round(avg(queued_s), 5) AS queued_s, round(avg(bytes_in)) AS bytes_in,
-  round(avg(coalesce(occupied['slots'], occupied['cpu'] / reserved['cpu'], 0)), 5) AS occupied_s,
-  (SELECT round(avg(level), 2) FROM levels WHERE change > 0) AS at_once_on_all
+  round(avg(coalesce(occupied['slots'], occupied['cpu'] / reserved['cpu'], 0)), 5) AS occupied_s
 FROM attempts WHERE compared GROUP BY class ORDER BY class""")  # noqa: S608
     rows = asked.rows
     prices = {name: _price(step, some) for name, some in offers.items()}
@@ -79,14 +75,12 @@ FROM attempts WHERE compared GROUP BY class ORDER BY class""")  # noqa: S608
     fit = [
         row
         for row in rows
-        if row["class"]
-        and cost(row) <= _DEARER_MAX * usual
-        and _is_better(row, rows, step, offers[row["class"]])
+        if row["class"] and cost(row) <= _DEARER_MAX * usual and _is_better(row, rows, offers[row["class"]])
     ]
     if not fit:
         return None
     best = min(fit, key=lambda row: row["ran_s"])
-    promise = _promise(look, step, best, rows)
+    promise = _promise(look, step, best, rows, offers[best["class"]])
     if promise is None:
         return None
     name, others = best["class"], [row for row in rows if row is not best]
@@ -102,7 +96,7 @@ FROM attempts WHERE compared GROUP BY class ORDER BY class""")  # noqa: S608
             f"{count:,} attempts: {figure(best['ran_s'])} s on {name}, {figure(_mean(others, 'ran_s'))} s elsewhere",
             count - best["attempts"],
         ),
-        assumes=(price, "these nodes have room for it, and the same code as the others"),
+        assumes=(price, "other work leaves these nodes room, and they have the same code as the others"),
         costs=(f"other steps find less room on nodes with class={name}",),
     )
 
@@ -135,49 +129,58 @@ def _parts(step: Placed, offer: NodeOffer) -> dict[str, float]:
     return {CPU: size.millicpu / has.millicpu, MEMORY: size.memory / has.memory, **counted}
 
 
-def _is_better(row: Row, rows: Sequence[Row], step: Placed, offers: Sequence[NodeOffer]) -> bool:
-    """Faster for sure, not by failing or by smaller inputs, on nodes that stay and have room."""
+def _is_better(row: Row, rows: Sequence[Row], offers: Sequence[NodeOffer]) -> bool:
+    """Faster for sure, not by failing or by smaller inputs, on nodes that stay."""
     others = [each for each in rows if each is not row]
     count = sum(each["attempts"] for each in others)
-    if min(row["attempts"], count) < _ATTEMPTS_MIN or any(
-        each.labels.get("preemptible") == "true" for each in offers
-    ):
+    if min(row["attempts"], count) < _ATTEMPTS_MIN:
         return False
     spread = max(each["deviation_s"] for each in others)
     error = math.hypot(row["deviation_s"] / math.sqrt(row["attempts"]), spread / math.sqrt(count))
-    fails_more = row["failed"] / row["attempts"] > sum(each["failed"] for each in others) / count + 0.02
-    room = sum(
-        each.count
-        * (each.slots if step.policy.resources is None else math.floor(1 / max(_parts(step, each).values())))
-        for each in offers
-    )
-    # Each attempt finds itself under way.
-    in_its_way = (row["at_once_on_all"] - 1) * row["occupied_s"] / max(_mean(rows, "ran_s"), 1e-6)
     return bool(
         _mean(others, "ran_s") - row["ran_s"] > _SURE * error
-        and not fails_more
+        and row["failed"] / row["attempts"] <= sum(each["failed"] for each in others) / count + 0.02
         and row["bytes_in"] >= _mean(others, "bytes_in") / 2
-        and in_its_way <= _FILLED_MAX * room
+        and not any(each.labels.get("preemptible") == "true" for each in offers)
     )
 
 
-def _promise(look: Look, step: Placed, best: Row, rows: Sequence[Row]) -> Promise | None:
-    [(executions, reached, attempts, before, mean_s)] = look.tables.rows(f"""
-        SELECT count(*), count(took), sum(tried), avg(coalesce(took, 0)), avg(duration_s)
-        FROM executions LEFT JOIN (
-          SELECT execution_id AS id, count(*) AS tried, sum({TIME}) AS took FROM steps
-          WHERE {look.attempts()} AND step = {quoted(step.id)} GROUP BY ALL
-        ) USING (id) WHERE {look.executions()}""")  # noqa: S608
-    each, queued_s = attempts / executions, _mean(rows, "queued_s")
-    saved = each * (_mean(rows, "ran_s") - best["ran_s"])
+def _room(step: Placed, best: Row, offers: Sequence[NodeOffer]) -> int:
+    """Attempts that these nodes run at once. One that awaits holds its slot for a part of its time only."""
+    if step.policy.resources is not None:
+        return sum(each.count * math.floor(1 / max(_parts(step, each).values())) for each in offers)
+    held = max(best["occupied_s"] / max(best["ran_s"], 1e-6), 0.01)
+    return sum(each.count * max(each.slots, math.floor(each.slots / held)) for each in offers)
+
+
+def _promise(
+    look: Look, step: Placed, best: Row, rows: Sequence[Row], offers: Sequence[NodeOffer]
+) -> Promise | None:
+    """Only attempts move that would find room: where all come at once, the wish changes nothing."""
+    room, stay_us = _room(step, best, offers), math.ceil(1e6 * (best["ran_s"] + best["queued_s"])) + 1
+    [(executions, reached, attempts, fitting, there, before, mean_s)] = look.tables.rows(f"""
+        WITH attempts AS (
+          SELECT *, row_number() OVER (ORDER BY ready_at, execution_id, seq) - count(*) OVER (
+            ORDER BY epoch_us(ready_at) RANGE BETWEEN UNBOUNDED PRECEDING AND {stay_us} PRECEDING) AS under_way
+          FROM steps WHERE {look.attempts()} AND step = {quoted(step.id)}
+        ), own AS (
+          SELECT execution_id AS id, count(*) AS tried, count(*) FILTER (under_way <= {room}) AS fitting,
+            count(*) FILTER (node_class = {quoted(best["class"])}) AS there, sum({TIME}) AS took
+          FROM attempts GROUP BY ALL
+        )
+        SELECT count(*), count(took), sum(tried), sum(fitting), sum(there), avg(coalesce(took, 0)), avg(duration_s)
+        FROM executions LEFT JOIN own USING (id) WHERE {look.executions()}""")  # noqa: S608
+    others = [row for row in rows if row is not best]
+    faster_s, queued_s = _mean(others, "ran_s") - best["ran_s"], _mean(others, "queued_s")
+    each, moved, away = (count / executions for count in (attempts, fitting - there, attempts - there))
     # A step with a policy has a task to itself, and the way to the wished node may be longer.
-    lost = each * (max(best["queued_s"] - queued_s, 0.0) + queued_s * (len(step.together) > 1))
-    if not is_worth(saved - lost, mean_s) or saved > before:
+    lost = moved * max(best["queued_s"] - queued_s, 0.0) + each * best["queued_s"] * (len(step.together) > 1)
+    surely, at_most = moved * faster_s - lost, away * (faster_s + queued_s)
+    if not is_worth(surely, mean_s) or surely > before:
         return None
     chance = each * best["deviation_s"] * math.sqrt(2 / best["attempts"])
-    margin = Z_90 * math.hypot(chance, _DRIFT * (before - saved))
-    low = max(before - saved - each * queued_s / 2 - margin, 0.0)
-    high = min(before - 0.7 * saved + lost + margin, before - (saved - lost) / 3)
+    margin = Z_90 * math.hypot(chance, _DRIFT * (before - surely))
+    low, high = max(before - at_most - margin, 0.0), min(before - 0.7 * surely + margin, before - surely / 3)
     share = reached / executions
     text = f"{less((before - high) / share, (before - low) / share, 's')} for {percent(share)}"
     return Promise("mean_s", step.id, before, low, high, share, text)
