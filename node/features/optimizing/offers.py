@@ -59,7 +59,7 @@ def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
             dict(sorted(member.labels.items())),
             member.slots,
             None if member.queues is None else tuple(sorted(member.queues)),
-            member.offer and member.offer.size,
+            None if member.offer is None else member.offer.size,
             {name: float(price.per_hour) * float(part) for name, part in price.parts.items()}
             if price
             else {},

@@ -63,8 +63,10 @@ def _as_maps(graph: Graph, loop: Placed) -> list[Edit] | None:
         return None
     entry = graph.free_id(loop.id, "items") if front else first
     into = graph.into[loop.id]
-    edits: list[Edit] = [
-        *([new_step(entry, "expression", loop.id, expression=front), AddEdge(entry, first)] if front else []),
+    edits: list[Edit] = []
+    if front:
+        edits = [new_step(entry, "expression", loop.id, expression=front), AddEdge(entry, first)]
+    edits += [
         *(DropEdge(*link) for link in dict.fromkeys([*into, row[0]])),
         *(AddEdge(link.source, entry, link.port) for link in into),
         AddEdge(body[-1].id, loop.id),
