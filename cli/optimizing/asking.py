@@ -101,6 +101,8 @@ def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any,
             error.what_to_do = (
                 "" if is_of_number else "`thaiyyal-node workflows list` has those that are registered."
             )
+        elif error.code == "workflow_invalid":
+            error.what_to_do = "`thaiyyal-node validate FILE` names the lines."
         elif error.code in ("conflict", "too_large"):
             error.what_to_do = ""  # the detail says it
         raise

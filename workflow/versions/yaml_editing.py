@@ -70,13 +70,14 @@ def _node(text: str, event: Any, events: Iterator[Any]) -> _Node:
     if isinstance(event, yaml.ScalarEvent):
         node.scalar, node.end = event.value, node.start + len(text[node.start : node.end].rstrip())
         return node
-    node.kind, node.is_block = (
-        dict if isinstance(event, yaml.MappingStartEvent) else list,
-        not event.flow_style,
-    )
-    while not isinstance(event := next(events), yaml.CollectionEndEvent):
-        node.inside.append(_node(text, event, events))
-    node.end = _line_end(text, node.inside[-1].end) if node.is_block else event.end_mark.index
+    node.kind = dict if isinstance(event, yaml.MappingStartEvent) else list
+    node.is_block = not event.flow_style
+    for inner in events:
+        node.end = inner.end_mark.index
+        if isinstance(inner, yaml.CollectionEndEvent):
+            break
+        node.inside.append(_node(text, inner, events))
+    node.end = _line_end(text, node.inside[-1].end) if node.is_block else node.end
     return node
 
 
@@ -103,7 +104,7 @@ def _edited(text: str, node: _Node, has: Any, wanted: Any) -> str | None:
     """What stands in the place of the node. None: its entry has to be written anew."""
     if has == wanted:
         return text[node.start : node.end]
-    if node.inside and wanted and node.kind is type(wanted) is type(has):
+    if node.inside and wanted and {type(wanted), type(has)} == {node.kind}:
         entries = _entries(text, node, has)
         if by_key(has).keys() - by_key(wanted).keys() <= entries.keys():  # else `<<` has brought it
             return _joined(text, node, entries, by_key(has), by_key(wanted))
