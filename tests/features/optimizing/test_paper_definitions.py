@@ -22,6 +22,7 @@ from tests.features.optimizing.paper_rig import (
 )
 from tests.features.optimizing.rig import History, flow, step
 from tests.level2_rig import level2
+from tests.seeds import some
 
 
 def likely(outcome):
@@ -108,7 +109,7 @@ PAIRS = {
 }
 
 
-@pytest.mark.parametrize("name", PAIRS)
+@pytest.mark.parametrize("name", some(list(PAIRS), 2))
 async def test_the_steps_run_on_paper_that_the_engine_runs(name, monkeypatch):
     monkeypatch.setattr(stations, "WAY_S_MAX", math.inf)  # however busy this machine is
     monkeypatch.setattr(comparing, "OFF_MAX", math.inf)

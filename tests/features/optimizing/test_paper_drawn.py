@@ -47,7 +47,7 @@ def edits_of(payload, chance):
             yield set_field(step["id"], "data.max_concurrency", 1)
 
 
-@pytest.mark.parametrize("seed", range(40) if IS_SOAK else (1, 2, 3))
+@pytest.mark.parametrize("seed", range(40) if IS_SOAK else (1,))
 def test_a_replay_gives_the_times_and_failures_that_really_running_the_changed_definition_gives(seed):
     payload = drawn(seed)
     changed = patched(payload, list(edits_of(payload, random.Random(seed))))

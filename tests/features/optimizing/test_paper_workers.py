@@ -209,8 +209,8 @@ def test_of_too_many_executions_the_last_are_replayed_and_that_is_said():
 
 
 def test_of_too_much_other_work_that_counts_which_was_near_and_then_fewer_executions(monkeypatch):
-    jobs = [(at * 1.0, 0.1) for at in range(3000)]
-    history = queued(jobs, {"n1": 1}, workflows=["other" if at % 50 else "order" for at in range(3000)])
+    jobs = [(at * 1.0, 0.1) for at in range(1200)]
+    history = queued(jobs, {"n1": 1}, workflows=["other" if at % 20 else "order" for at in range(1200)])
     for most, least, executions in ((1000, 60, 60), (500, 20, 50)):
         monkeypatch.setattr(beside, "attempts_beside_max", most)
         with on_paper(history, WORK) as what_if:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from node.coordinator.state.state import State
 
 
-class Ground(Struct, frozen=True, array_like=True):
+class Ground(Struct, frozen=True):
     """`control`: a ControlPlan, encoded; empty where the version is not kept."""
 
     nodes: tuple[Node, ...]
