@@ -59,6 +59,14 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
             if inputs:
                 start(client, id, inputs)
         wait_for_rows(client, sum(map(len, HISTORIES.values())))
+
+        def has_found_both() -> bool:
+            """On a busy machine a rule may run out of its time."""
+            found = client.optimizing.look("parcel")
+            assert len(found["suggestions"]) == 2, found
+            return True
+
+        eventually(has_found_both, timeout_s=120, what="the suggestions")
         yield Planted(cluster.leader().address, client)
 
 
@@ -77,11 +85,12 @@ def window(browser: Any, planted: Planted) -> Iterator[Page]:
 
 @pytest.fixture
 def visit(window: Page) -> Iterator[Visit]:
-    """At the end no script has failed, and no request but a plan with wrong steps."""
+    """At the end no script has failed, and no request but a plan with wrong steps, or one that a new login met."""
     found: list[str] = []
 
     def answered(response: Any) -> None:
-        if response.status >= 400 and not (response.status == 422 and response.url.endswith("/plan")):
+        about = response.status, response.url.rpartition("/")[2]
+        if response.status >= 400 and about not in ((422, "plan"), (403, "cluster")):
             found.append(f"{response.status} {response.url}")
 
     def failed(error: Exception) -> None:
@@ -113,7 +122,7 @@ def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: Planted) 
     page = visit(f"login?token={planted.client.access.create_token('vera', role='viewer').text}")
     try:
         page.locator(".who", has_text="vera").wait_for()
-        visit("workflows/parcel?tab=suggestions")  # which has the rules look
+        visit("workflows/parcel?tab=suggestions")
         expect(page.get_by_text("Auto is off.")).to_be_visible()
         expect(page.locator(".mark-changed")).to_have_count(1)
         expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
@@ -209,7 +218,7 @@ def test_a_change_that_keeps_its_promise_says_what_it_has_brought(visit: Visit, 
 def test_without_suggestions_the_page_says_why_and_auto_is_switched_on_after_a_question(
     visit: Visit, planted: Planted
 ) -> None:
-    page = visit("workflows/unused?tab=suggestions")
+    page = visit("workflows/unused?tab=suggestions")  # which has the rules look
     expect(page.locator(".empty")).to_contain_text("Version 1 has had no executions in the last 14 days")
     switch, hands = page.get_by_role("switch", name="Auto"), Hands(page)
     hands.use(switch)
