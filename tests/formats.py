@@ -35,6 +35,7 @@ from node.coordinator import engine as views
 from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
 from node.coordinator.leader import asking, marking, needs, unlocking
+from node.coordinator.leader.usual_times import Usual
 from node.coordinator.leader.version_nodes import Use
 from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
@@ -91,6 +92,7 @@ from node.features.decisions.moves import MoveView
 from node.features.kv import questions as values
 from node.features.kv import state as kv
 from node.features.marks import leftovers, older, recipes
+from node.features.optimizing.expecting import inquiries as expecting
 from node.features.packages.machines import Machines
 from node.features.packages.questions import Needs, OnNode
 from node.features.rules import past
@@ -278,6 +280,7 @@ FAMILIES: Final[dict[str, Family]] = {
     "budgets": Family((), (Budget, budgets.Found)),
     "bills": Family((), (PricesView, bills.Report, Line, splitting.Charge, splitting.Share)),
     "sizes": Family((), (sizes.AskedSizes, sizes.Pools, measuring.Wanted, measuring.Needs, measuring.Load)),
+    "usual_times": Family((), (expecting.Wanted, expecting.Task, Usual)),
     "reports": Family((), (reporting._Wanted,)),
     "many": Family((), (engine.ManyCall,)),
     "feed": Family((), (feed.Piece, feed.Touched)),
