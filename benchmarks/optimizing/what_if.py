@@ -66,7 +66,6 @@ WORKFLOWS: Final[dict[str, dict[str, Any]]] = {
     },
     "beside": _chain(_sleeps("work", "inputs.s")),
     "many": _chain(*[_sleeps(f"step{number}", "0") for number in range(5)]),
-    "warm": _chain(_sleeps("work", "0.05")),
 }
 
 
@@ -134,9 +133,12 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, Ran]:
     ):
         for name, workflow in WORKFLOWS.items():
             await client.register_workflow(workflow, workflow_id=name)
-        for _ in range(2):  # until every runner is there
-            await _run(client, [(0.0, "warm", {})] * 2 * nodes * slots)
-        await asyncio.sleep(_APART_S)
+        for name in ("steady", "bursts", "loops"):  # without its id, until every runner has its plan
+            inputs = {"s": 0.03, "items": [0.03]}
+            await asyncio.gather(
+                *[client.run(WORKFLOWS[name], inputs=inputs) for _ in range(2 * nodes * slots)]
+            )
+        await asyncio.sleep(1.5 * _APART_S)
         for load in LOADS.values():  # at the same distance on every cluster: each is other work to the next
             await asyncio.gather(
                 _run(client, load(seconds, random.Random(1))), asyncio.sleep(seconds + _APART_S / 2)

@@ -116,12 +116,17 @@ def execution_for(number: int, priority: int) -> Execution:
 
 
 class Cluster:
-    """Owner of the clock. `labels`: further ones of workers, by id."""
+    """Owner of the clock. `labels`: further ones of workers, by id. `refill_s`: see Stations."""
 
     def __init__(
-        self, stations: Sequence[Station], labels: Mapping[str, Mapping[str, str]], tasks_max: int
+        self,
+        stations: Sequence[Station],
+        labels: Mapping[str, Mapping[str, str]],
+        tasks_max: int,
+        refill_s: float,
     ) -> None:
         self.now = -math.inf
+        self._refill_s = refill_s
         self._events: list[tuple[float, int, Callable[[Any], None], Any]] = []
         self._number = 0
         self._scheduler = Scheduler(aging_s=_SETTINGS.aging_s)
@@ -331,5 +336,13 @@ class Cluster:
                 self._go_on(callee, -1)
                 self._set_alarm(callee)
         if running.has_slot:
-            pool.busy -= 1
-            self._fill(pool)
+            # What a worker has ahead is with one of its runners: another one that ends stands idle for a while.
+            idle_s = self._refill_s * (1 - len(pool.backlog) / pool.slots) if pool.backlog else 0.0
+            if idle_s > _TURN_S:
+                self.at(self.now + idle_s, self._free, pool)
+            else:
+                self._free(pool)
+
+    def _free(self, pool: _Pool) -> None:
+        pool.busy -= 1
+        self._fill(pool)

@@ -76,6 +76,7 @@ class Stations:
             if node.takes_work and node.slots and node.joined_at <= self._since:
                 self._seen.setdefault(node.id, _Seen())
         self._last_end = max(max(seen.times, default=0.0) for seen in self._seen.values())
+        self._refills: list[float] = []
         self._waited: dict[Kind, list[float]] = {}
         for id, seen in self._seen.items():
             waited = [ready for begin, _, ready in seen.tasks if begin - ready > WAY_S_MAX]
@@ -86,8 +87,11 @@ class Stations:
         self.all: Final = [self._station(id) for id in busiest]
         self.last: Final = [station for station in self.all if station.slots[-1][1]]
         """Those that there were at the end."""
-        self.way_s: Final = self._find_ways(recording, course)
+        ways = sorted(self._find_ways(recording, course)) or [_WAY_S]
+        self.way_s: Final = ways[len(ways) // 2]
         """The usual one."""
+        self.refill_s: Final = min(statistics.median(self._refills or [ways[len(ways) // 4] / 2]), self.way_s)
+        """Until a runner that has nothing ahead gets its next task: as full nodes show, or else half of a quick way."""
 
     @property
     def are_too_many(self) -> bool:
@@ -166,6 +170,9 @@ class Stations:
             for slots in (told, math.ceil(level - 0.1)):
                 is_near = slots and 0.88 * slots <= level <= slots + 0.1
                 if is_near and (slots == told or self._peak(tasks) <= slots):
+                    if slots > 1:
+                        ran_s = statistics.fmean(end - begin for begin, end, _ in tasks)
+                        self._refills.append(max(slots / level - 1, 0.0) * ran_s / (1 - 1 / slots))
                     return slots, True
         peak = self._peak(tasks)
         if peak > told > 0:  # its word counts for more than a moment in which reports were late
@@ -200,7 +207,7 @@ class Stations:
                     yield since, begin - WAY_S_MAX
             since = max(since, end)
 
-    def _find_ways(self, recording: Recording, course: Course) -> float:
+    def _find_ways(self, recording: Recording, course: Course) -> list[float]:
         """A task that has found a free slot has waited for nothing but the way; the others get the way of such a
         one."""
         stations = {station.id: station for station in self.all}
@@ -222,13 +229,15 @@ class Stations:
                 else:
                     open_.append((made, way_s))
         chance = random.Random(0)  # noqa: S311
+        most_s = 3 * statistics.median(ways) if ways else 0.0  # a cold start is not to happen again and again
+        usual = [way_s for way_s in ways if way_s <= most_s] or [_WAY_S]
         for made, way_s in open_:
-            made.way_s = min(chance.choice(ways) if ways else _WAY_S, way_s)
-        return statistics.median(ways) if ways else _WAY_S
+            made.way_s = min(chance.choice(usual), way_s)
+        return ways
 
     def _was_free(self, made: Try, station: Station, is_twice: bool) -> bool:
         levels, begin = self._levels[station.id], made.end - made.ran_s
-        full = (station.slots_at(begin) or 1) - 0.5
+        full = 0.7 * (station.slots_at(begin) or 1)  # above, it may have waited at one of the runners
         if not is_twice:
             return levels.mean(begin - made.queued_s, begin) < full
         half_s = made.queued_s / 2
