@@ -299,7 +299,7 @@ def of_nothing(kind: Any) -> Any:
     named = get_named_type(kind)
     if is_enum_type(named):
         return next(iter(named.values)).lower()
-    return {"Value": {}, "Int": 1, "Long": 1, "Float": 0.5}.get(named.name, "no such thing")
+    return {"Value": {}, "Int": 1, "Long": 1, "Float": 0.5, "Boolean": False}.get(named.name, "no such thing")
 
 
 @pytest.mark.parametrize("tenant", ["empty", "*"])
