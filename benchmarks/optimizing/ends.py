@@ -30,7 +30,8 @@ WITHIN: Final = (0.75, 0.85)
 TOLD_MIN: Final = 0.8
 """Of the reads: a range that is hardly ever given would be easy to keep."""
 READS_MIN: Final = 400
-READ_EVERY_S: Final = 4.0
+READ_EVERY_S: Final = 8.0
+"""Of each execution, in the mean: some 9 reads a second at noon, which a leader on a busy machine still works out."""
 QUARTERS: Final = ("night", "morning", "afternoon", "evening")
 
 Json = dict[str, Any]
