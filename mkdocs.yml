@@ -51,6 +51,9 @@ nav:
       - GraphQL: graphql.md
       - Analytics: analytics.md
       - Resources and cost: cost.md
+      - Suggestions: optimizing.md
+      - What if: what-if.md
+      - Predictions: predictions.md
       - Stepping through an execution: debugging.md
       - Replay: replay.md
       - Bundles: bundles.md

@@ -90,7 +90,7 @@ def test_a_planted_fault_is_listed_with_its_diff_its_range_and_a_query_that_give
     assert promise["low"] <= promise["high"] <= promise["before"]
     assert promise["text"] in typed("optimize", id)
     shown = typed("optimize", "show", id, str(found[0]["number"]))
-    assert re.search(rf"^[-+~] .*{changed}", shown, re.MULTILINE)
+    assert re.search(rf"^ *[-+~] .*{changed}", shown, re.MULTILINE)
     pasted = next(shlex.shlex(shown.partition("thaiyyal-node analytics sql ")[2], posix=True))
     assert json.loads(typed("analytics", "sql", pasted, "--json"))["rows"] == evidence["rows"]
 
