@@ -21,13 +21,15 @@ from cli.optimizing.asking import NUMBER, asked, typed, workflow_argument
 from cli.optimizing.patch_files import patch_for, print_patch
 from cli.options import json_option, node_option, workflow_files
 from cli.output import age_text, note, one_line, print_json, shown, tell
+from cli.questions import ask
 from cli.workflow_git import change_lines, print_lines
 from cli.workflow_git_files import as_received
 from thaiyyal.analytics import Answer
-from thaiyyal.client import ApiError, Client, ClientError
+from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 from workflow.versions.difference import difference
 
 _BEHIND: Final = timedelta(seconds=5)
+_ONCE: Final = RetrySettings(attempts_max=1)
 
 
 @click.command("list")
@@ -99,7 +101,7 @@ def _print_all(found: Answer) -> None:
 def _tell_if_behind(addresses: list[str]) -> None:
     """On a busy node the tables lack what has just ended."""
     with suppress(ClientError):  # it is only a hint
-        until = asked(addresses, lambda client: client.analytics.sql("SELECT 1")).complete_until
+        until = ask(addresses, lambda client: client.analytics.sql("SELECT 1"), retry=_ONCE).complete_until
         if datetime.now(UTC) - datetime.fromisoformat(until) > _BEHIND:
             note(
                 f"the tables of analytics are behind: what has ended since {age_text(until)} does not count yet"
@@ -109,7 +111,9 @@ def _tell_if_behind(addresses: list[str]) -> None:
 def _tell_why_none(found: Answer) -> None:
     name, count = f"{found['id']}@{found['version']}", found["executions"]
     has = f"{counted(count, 'execution')} in the last 14 days"
-    if not count:
+    if found["problems"]:
+        note(f"the look at {name} is incomplete: there may be something to suggest")
+    elif not count:
         note(f"nothing to suggest yet: no execution of {name} has ended in the last 14 days")
         if not found["outcomes"]:
             note(f"start one with: thaiyyal-node run --id {shlex.quote(found['id'])}")
