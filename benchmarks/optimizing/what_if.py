@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import math
 import random
 import statistics
 import sys
@@ -82,17 +83,14 @@ def bursts(seconds: float, chance: random.Random) -> list[Start]:
 
 
 def loops(seconds: float, chance: random.Random) -> list[Start]:
-    """Of 2 to 8 items, and another workflow that takes half a slot."""
+    """Of 2 to 8 items, four within a moment; beside another workflow, which comes at random."""
+    times = [at // 4 * 1.25 + chance.uniform(0, 0.1) for at in range(4 * max(math.ceil(seconds / 1.25), 5))]
     own: list[Start] = [
-        (
-            chance.uniform(0, seconds),
-            "loops",
-            {"items": [chance.uniform(0.04, 0.1) for _ in range(2 + at % 7)]},
-        )
-        for at in range(max(round(seconds * 3), 20))
+        (at, "loops", {"items": [chance.uniform(0.04, 0.1) for _ in range(2 + number % 7)]})
+        for number, at in enumerate(times)
     ]
     other: list[Start] = [
-        (chance.uniform(0, seconds), "beside", {"s": 0.2}) for _ in range(round(seconds * 2.5))
+        (chance.uniform(0, seconds), "beside", {"s": 0.15}) for _ in range(round(seconds * 2))
     ]
     return sorted(own + other, key=lambda start: start[0])
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from itertools import pairwise
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -13,6 +14,7 @@ from node.features.analytics.schema import WaitRow
 from node.features.optimizing.paper import beside
 from node.features.optimizing.paper.arrivals import at_rate
 from node.features.optimizing.paper.outcome import Change, Node
+from node.features.optimizing.paper.runners import Runners
 from node.offer import Offer
 from tests.features.optimizing.paper_rig import (
     WAY_S,
@@ -32,9 +34,10 @@ from workflow.messages import Size
 WORK = flow(task("work"))
 
 
-def jobs_of(count, per_second, seed=1):
+def jobs_of(count, in_10_s, seed=1):
+    """Of about a second: so long that the runners of a node are as good as one queue."""
     chance = random.Random(seed)
-    return [(at, chance.uniform(0.05, 0.15)) for at in at_random(count, per_second, seed)]
+    return [(at, chance.uniform(0.5, 1.5)) for at in at_random(count, in_10_s / 10, seed)]
 
 
 def bursts(count, size, every_s, ran_s=0.2):
@@ -125,7 +128,7 @@ def test_a_higher_priority_passes_the_other_work_by_the_order_of_the_scheduler()
 
 
 def test_a_child_is_replayed_with_its_parent_which_waits_as_long_as_it_takes():
-    history, jobs = History(), [(at + WAY_S, ran_s) for at, ran_s in bursts(60, 12, 5.0)]
+    history, jobs = History(), [(at + WAY_S, ran_s) for at, ran_s in bursts(60, 12, 50.0, 2.0)]
     for (at, ran_s), (queued_s, _) in zip(jobs, served(jobs, {"n1": 2}), strict=True):
         history.workflow = "order"
         parent = history.add(("sub", 0.0, held(0.0, 2 * WAY_S, waited_s=queued_s + ran_s)), at=at - WAY_S)
@@ -149,8 +152,8 @@ def test_a_child_is_replayed_with_its_parent_which_waits_as_long_as_it_takes():
             )
         )
     with on_paper(history, flow(step("sub", "sub_workflow", workflow_id="part"))) as what_if:
-        assert likely(what_if()) == pytest.approx(1.2, rel=0.03)
-        assert likely(what_if(slots=6)) == pytest.approx(0.4, rel=0.03)
+        assert likely(what_if()) == pytest.approx(12, rel=0.03)
+        assert likely(what_if(slots=6)) == pytest.approx(4, rel=0.03)
 
 
 def test_steps_that_await_need_no_slot():
@@ -240,3 +243,16 @@ def test_the_recorded_p95_is_that_of_the_tables():
     history = queued(jobs_of(90, 17), {"n1": 2})
     with on_paper(history, WORK) as what_if:
         assert what_if().recorded.p95_s == pytest.approx(p95([x.duration_s for x in history.rows.executions]))
+
+
+def test_a_task_waits_behind_a_slow_one_beside_an_idle_runner_until_the_pool_sees_that():
+    alarms, begun = [], []
+    runners = Runners(2, begun.append, lambda *alarm: alarms.append(alarm))
+    slow, quick, third = (SimpleNamespace(cost_s=cost_s, is_over=False, runner=None) for cost_s in (1, 2, 3))
+    for work in (slow, quick, third):
+        runners.add(work, 0.001)
+    runners.ended(quick, 0.005)
+    assert begun == [slow, quick]
+    [(at, look, argument)] = alarms
+    look(argument)
+    assert (at, begun) == (pytest.approx(0.04), [slow, quick, third])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -14,10 +13,12 @@ from node.coordinator.leader.scheduler import Scheduler, key_of
 from node.coordinator.leader.workers import Worker
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.program import Program
+from node.coordinator.state.program import UNKNOWN_COST_S, Program
 from node.coordinator.state.state import Attempt, AttemptKey, Body, Execution
 from node.features.optimizing.paper.load import Call, Curve
+from node.features.optimizing.paper.runners import Runner, Runners
 from node.features.optimizing.paper.stations import Station
+from node.worker.dispatch import UNKNOWN_COST_US
 from node.worker.messages import TaskFrame
 from node.worker.settings import WorkerSettings
 
@@ -51,8 +52,8 @@ class Task:
     """`then` gets it when it has ended, unless it is stopped. `hedge`: (after how long, what the second one takes)."""
 
     __slots__ = (
-        "awaits", "callee", "claim", "flow", "hedge", "is_over", "is_overdue", "key", "labels", "owner", "ran_s",
-        "ready", "running", "starts_within_s", "then",
+        "awaits", "callee", "claim", "flow", "hedge", "is_over", "is_overdue", "key", "labels", "owner",
+        "pushed_at", "ran_s", "ready", "running", "starts_within_s", "then",
     )  # fmt: skip
 
     def __init__(self, ready: Ready, ran_s: float, then: Callable[[Task], None], owner: Any) -> None:
@@ -61,6 +62,7 @@ class Task:
         self.ran_s = ran_s
         self.then = then
         self.owner = owner
+        self.pushed_at = 0.0
         self.awaits = False
         self.flow = ""
         self.labels: tuple[Labels, Labels] = ((), ())
@@ -74,17 +76,15 @@ class Task:
 
 
 class _Pool:
-    """The runners of a worker: first come, first served. As a sink it takes nothing: `assign` says who gets what."""
+    """A worker. As a sink it takes nothing: `assign` says who gets what."""
 
-    __slots__ = ("backlog", "busy", "slots", "window", "worker")
+    __slots__ = ("runners", "window", "worker")
 
-    def __init__(self, station: Station, labels: Mapping[str, str]) -> None:
-        self.slots = max(next((slots for _, slots in station.slots if slots), 1), 1)
-        self.window = Window(self.slots, _SETTINGS.ahead_s)
+    def __init__(self, station: Station, labels: Mapping[str, str], runners: Runners[_Running]) -> None:
+        self.runners = runners
+        self.window = Window(runners.slots, _SETTINGS.ahead_s)
         self.worker = Worker(station.id, self, 0, station.kind[0], labels, self.window)
         self.worker.offer = station.offer
-        self.busy = 0
-        self.backlog: deque[_Running] = deque()
 
     def submit(self, tasks: list[TaskFrame]) -> None:
         """See Workers."""
@@ -96,7 +96,7 @@ class _Pool:
 
 
 class _Running:
-    __slots__ = ("began", "handed_at", "has_slot", "is_over", "pool", "ran_s", "task")
+    __slots__ = ("began", "cost_s", "handed_at", "is_over", "pool", "ran_s", "runner", "task")
 
     def __init__(self, task: Task, pool: _Pool, ran_s: float, now: float) -> None:
         self.task = task
@@ -104,7 +104,9 @@ class _Running:
         self.ran_s = ran_s
         self.handed_at = now
         self.began: float | None = None
-        self.has_slot = self.is_over = False
+        self.cost_s = 0.0
+        self.runner: Runner | None = None
+        self.is_over = False
 
 
 def execution_for(number: int, priority: int) -> Execution:
@@ -116,17 +118,17 @@ def execution_for(number: int, priority: int) -> Execution:
 
 
 class Cluster:
-    """Owner of the clock. `labels`: further ones of workers, by id. `refill_s`: see Stations."""
+    """Owner of the clock. `labels`: further ones of workers, by id. `way_s`: the usual one to them and back."""
 
     def __init__(
         self,
         stations: Sequence[Station],
         labels: Mapping[str, Mapping[str, str]],
         tasks_max: int,
-        refill_s: float,
+        way_s: float,
     ) -> None:
         self.now = -math.inf
-        self._refill_s = refill_s
+        self._way_s = way_s
         self._events: list[tuple[float, int, Callable[[Any], None], Any]] = []
         self._number = 0
         self._scheduler = Scheduler(aging_s=_SETTINGS.aging_s)
@@ -137,7 +139,8 @@ class Cluster:
         self._hedges_saved = 1.0
         self.hedges = 0
         for station in stations:
-            pool = _Pool(station, {**dict(station.kind[1]), **labels.get(station.id, {})})
+            runners = Runners(next((slots for _, slots in station.slots if slots), 1), self._begin, self.at)
+            pool = _Pool(station, {**dict(station.kind[1]), **labels.get(station.id, {})}, runners)
             self._pools[station.id] = pool
             self._scheduler.add_worker(pool.worker)
             for at, slots in station.slots:
@@ -194,7 +197,7 @@ class Cluster:
             flow=task.flow,
             claim=task.claim,
         )
-        self._waiting[task.key] = task
+        self._waiting[task.key], task.pushed_at = task, self.now
         self._has_news = True
         if task.starts_within_s is not None:
             self.at(self.now + task.starts_within_s + 1e-6, self._overdue, task)
@@ -218,9 +221,9 @@ class Cluster:
         pool, slots = change
         pool.worker.capacity = slots * (_WORKER.cpu_tasks_max + _WORKER.io_tasks_max)
         if slots:
-            pool.slots = pool.worker.slots = slots
+            pool.runners.slots = pool.worker.slots = slots
             pool.window.resize(slots)
-            self._fill(pool)
+            pool.runners.spread(self.now)
         self._has_news = self._scheduler.has_sized_news = True
 
     def _hand_out(self) -> None:
@@ -264,21 +267,20 @@ class Cluster:
         if task.awaits or task.claim is not None:
             self._begin(running)
         else:
-            pool.backlog.append(running)
-            self._fill(pool)
+            cost_s = task.ready.program.costs_s[task.key[1]]
+            running.cost_s = UNKNOWN_COST_US / 1e6 if cost_s == UNKNOWN_COST_S else cost_s
+            if task.pushed_at < self.now:  # a report has made room for it: half of a way passes again
+                self.at(self.now + self._way_s / 2, self._arrive, running)
+            else:
+                self._arrive(running)
 
-    def _fill(self, pool: _Pool) -> None:
-        while pool.backlog and pool.busy < pool.slots:
-            running = pool.backlog.popleft()
-            if not running.is_over:
-                pool.busy += 1
-                running.has_slot = True
-                self._begin(running)
+    def _arrive(self, running: _Running) -> None:
+        running.pool.runners.add(running, self.now)
 
     def _begin(self, running: _Running) -> None:
         running.began, callee = self.now, running.task.callee
         if callee is None or callee.curve is None:
-            self.at(self.now + running.ran_s + _TURN_S * running.has_slot, self._end, running)
+            self.at(self.now + running.ran_s + _TURN_S * (running.runner is not None), self._end, running)
             return
         self._go_on(callee, 1)
         heapq.heappush(callee.due, (callee.done + running.ran_s, self._number, running))
@@ -314,11 +316,10 @@ class Cluster:
         occupied_s = program.occupied(segment, 0.0 if task.awaits else ran_s)
         if (entry := self._scheduler.charged.get(task.key)) is not None:
             self._scheduler.set_right(entry, occupied_s)
-        if task.claim is not None:
-            program.ran(segment, ran_s)
-        elif task.awaits:
+        program.ran(segment, ran_s, is_io=task.awaits)
+        if task.claim is None and task.awaits:
             pool.window.io_ended(running.handed_at, under_way, now)
-        else:
+        elif task.claim is None:
             pool.window.ended(now - running.handed_at - ran_s, ran_s, running.handed_at, under_way, now)
         task.is_over = True
         for each in task.running:
@@ -335,14 +336,5 @@ class Cluster:
             if callee.curve is not None:
                 self._go_on(callee, -1)
                 self._set_alarm(callee)
-        if running.has_slot:
-            # What a worker has ahead is with one of its runners: another one that ends stands idle for a while.
-            idle_s = self._refill_s * (1 - len(pool.backlog) / pool.slots) if pool.backlog else 0.0
-            if idle_s > _TURN_S:
-                self.at(self.now + idle_s, self._free, pool)
-            else:
-                self._free(pool)
-
-    def _free(self, pool: _Pool) -> None:
-        pool.busy -= 1
-        self._fill(pool)
+        if running.runner is not None:
+            pool.runners.ended(running, self.now)

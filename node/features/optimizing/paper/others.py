@@ -51,7 +51,7 @@ class Others:
             for station in stations:
                 if station.kind in kinds:
                     labels.setdefault(station.id, {})[name] = ""
-        self.cluster: Final = Cluster(stations, labels, tasks_max, recorded.refill_s)
+        self.cluster: Final = Cluster(stations, labels, tasks_max, self._way_s)
         policies = [
             StepPolicy(
                 queue=lane.queue, resources=Resources(lane.size, lane.size.memory) if lane.size else None

@@ -76,7 +76,6 @@ class Stations:
             if node.takes_work and node.slots and node.joined_at <= self._since:
                 self._seen.setdefault(node.id, _Seen())
         self._last_end = max(max(seen.times, default=0.0) for seen in self._seen.values())
-        self._refills: list[float] = []
         self._waited: dict[Kind, list[float]] = {}
         for id, seen in self._seen.items():
             waited = [ready for begin, _, ready in seen.tasks if begin - ready > WAY_S_MAX]
@@ -90,8 +89,6 @@ class Stations:
         ways = sorted(self._find_ways(recording, course)) or [_WAY_S]
         self.way_s: Final = ways[len(ways) // 2]
         """The usual one."""
-        self.refill_s: Final = min(statistics.median(self._refills or [ways[len(ways) // 4] / 2]), self.way_s)
-        """Until a runner that has nothing ahead gets its next task: as full nodes show, or else half of a quick way."""
 
     @property
     def are_too_many(self) -> bool:
@@ -170,9 +167,6 @@ class Stations:
             for slots in (told, math.ceil(level - 0.1)):
                 is_near = slots and 0.88 * slots <= level <= slots + 0.1
                 if is_near and (slots == told or self._peak(tasks) <= slots):
-                    if slots > 1:
-                        ran_s = statistics.fmean(end - begin for begin, end, _ in tasks)
-                        self._refills.append(max(slots / level - 1, 0.0) * ran_s / (1 - 1 / slots))
                     return slots, True
         peak = self._peak(tasks)
         if peak > told > 0:  # its word counts for more than a moment in which reports were late
