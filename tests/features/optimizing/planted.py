@@ -95,12 +95,13 @@ def sized(memory):
 
 
 class Case(NamedTuple):
-    """`finds`: the rule, and a part of the diff. `at_once`: executions."""
+    """`finds`: the rule, and a part of the diff. `at_once`: executions, but for the first ones, that come `alone`."""
 
     payload: bytes
     finds: tuple[str, str] | None = None
     count: int = 200
     at_once: int = 8
+    alone: int = 0
 
 
 ITEM = "{{ inputs.n }}-{{ item }}"
@@ -119,7 +120,9 @@ FAULTY = {
         ("retries", "initial_interval_s"),
         at_once=24,
     ),
-    "narrow-loop": Case(loop(call(how="ms=150", of=ITEM), 16, 2), ("concurrency", "max_concurrency"), 48, 4),
+    "narrow-loop": Case(
+        loop(call(how="ms=150", of=ITEM), 16, 2), ("concurrency", "max_concurrency"), 40, 4, 32
+    ),
     "crowded-loop": Case(
         loop(call(how="ms=80&bears=4", of=ITEM), "[2, 4, 8, 16, 16][inputs.n % 5]", 16),
         ("concurrency", "max_concurrency"),

@@ -94,9 +94,18 @@ def test_a_loop_takes_more_at_once_where_times_were_flat_under_more_and_the_prom
 
 
 def test_where_executions_overlap_it_is_their_calls_together_that_the_service_has_to_take():
-    [found] = served(flat, bursts(), items=8, of_loop=2).found("concurrency", looping(2))
-    assert found.title.startswith("each: max_concurrency 2 -> ")
-    assert "more than 12 calls at once were never seen" in found.needs_person
+    assert served(flat, bursts(30), items=8, of_loop=2).found("concurrency", looping(2)) == []
+    seldom = served(flat, bursts(40, [1] * 16 + [4]), items=8, of_loop=2)
+    [found] = seldom.found("concurrency", looping(2, method="POST"))
+    assert found.title == "each: max_concurrency 2 -> 8"
+    assert "more than 8 calls at once were never seen" in found.evidence.text
+    assert "writes" in found.needs_person
+
+
+def test_a_loop_is_not_told_to_take_more_at_once_than_was_ever_seen():
+    history = served(flat, bursts(30, [1]), items=16, of_loop=4)
+    joined(history, served(flat, [9000.0 + 60 * at for at in range(8)], items=2, of_loop=4))
+    assert history.found("concurrency", looping(4)) == []
 
 
 def test_nothing_is_said_where_the_limit_does_not_hold_or_nothing_is_known_of_another_load():
@@ -129,6 +138,25 @@ def test_a_loop_takes_fewer_at_once_where_the_service_does_less_under_more_and_t
     assert found.promise.low <= p95(some_are_small(thrashing, 4, seed=2)) <= found.promise.high
 
 
+def test_a_loop_takes_fewer_at_once_where_the_last_calls_of_a_burst_wait_longest():
+    history = History()
+    for number in range(40):
+        items = (2, 4, 8, 16, 16)[number % 5]
+        each = {"after": 0.0, "items": items, "queued_s": 2 * WAY_S, "node": "n"}
+        calls = []
+        for at in range(items):
+            took_s = 0.1 * max((at + 1) / 4, 1) ** 2
+            columns = {"after": at * 0.001, "queued_s": WAY_S, "node": "n", "loop_path": (at,)}
+            calls.append(
+                ("call", took_s, columns | {"wall_us": round(took_s * 1e6), "occupied": {"slots": 0.0002}})
+            )
+        whole = history.add(("each", 0.0, each), *calls)
+        history.rows.steps[-items - 1].ended_at = whole.ended_at
+    [found] = history.found("concurrency", looping(16))
+    assert found.title == "each: max_concurrency 16 -> 4"
+    assert found.promise.low <= 4 * (0.1 + WAY_S) <= found.promise.high < found.promise.before / 2
+
+
 def test_where_the_service_is_just_full_the_calls_get_shorter_and_a_loop_that_writes_needs_a_person():
     def full(load):
         return 0.1 * max(load / 4, 1)
@@ -149,4 +177,5 @@ def test_the_limit_of_a_step_goes_beyond_what_it_has_let_be_seen_only_with_a_per
     [found] = served(flat, arrivals, slots=3).found("concurrency", limited(3))
     assert found.title == "call: concurrency 3 -> 6"
     assert "never seen" in found.needs_person
+    assert found.evidence.text.endswith("more than 3 calls at once were never seen")
     assert found.promise.low <= p95(served(flat, arrivals, slots=6, seed=2)) <= found.promise.high

@@ -66,7 +66,8 @@ def listed(node, address, typed, id, case):
 
     with node.client() as client, ThreadPoolExecutor(case.at_once) as pool:
         client.register_workflow(case.payload, workflow_id=id)
-        list(pool.map(one, range(case.count)))
+        list(map(one, range(case.alone)))
+        list(pool.map(one, range(case.alone, case.count)))
     wait_fresh(node)
     answer = json.loads(typed("optimize", id, "--json"))
     assert (answer["executions"], answer["problems"]) == (case.count, [])

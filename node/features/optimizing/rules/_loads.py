@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from node.features.optimizing.rules.rule import Asked, Look, listed, work_of
+from node.features.optimizing.rules.rule import Asked, Look, listed
 from node.predicting.quantiles import between
 from node.predicting.shares import Z_90, wilson
 
@@ -21,26 +21,24 @@ _NOISE_S: Final = 0.005
 
 
 class Load(NamedTuple):
-    """Calls that ran with `at_once` of their kind on average, themselves included, and with `most` at the most."""
+    """Calls that met `at_once` of their kind, themselves included; one had `most` for all its time, on average.
+    `per_second`: how many the service gets done meanwhile."""
 
     calls: int
     at_once: float
     most: int
     median_s: float
     failed: int
-
-    @property
-    def per_second(self) -> float:
-        """How many the service gets done."""
-        return self.at_once / max(self.median_s, 1e-6)
+    per_second: float
 
 
-def ask_loads(look: Look, steps: Sequence[str]) -> Asked:
-    """The calls of all executions count, and of all versions that do the same work, whatever their limits."""
+def ask_loads(look: Look, steps: Sequence[str], versions: Sequence[int]) -> Asked:
+    """The calls of all executions count. A call's load is that at its beginning, if that is above its mean: the last
+    of a burst waits longest, and is nearly alone by its end."""
     return look.ask(f"""\
 WITH calls AS (
   SELECT step, status, ran_s, epoch_us(ended_at) - ceil(ran_s * 1e6)::BIGINT AS began, epoch_us(ended_at) AS ended
-  FROM steps WHERE {look.attempts(look.versions_of(*steps, by=work_of))}
+  FROM steps WHERE {look.attempts(versions)}
   AND step IN ({listed(steps)}) AND ran_s > 0 AND status <> 'stopped' AND NOT coalesce(in_summed_loop, false)
   ORDER BY ended_at DESC, execution_id, seq LIMIT {calls_read_max}
 ), moments AS (
@@ -48,25 +46,28 @@ WITH calls AS (
   FROM (SELECT step, began AS moment, 1 AS change FROM calls UNION ALL SELECT step, ended, -1 FROM calls)
   GROUP BY step, moment WINDOW along AS (PARTITION BY step ORDER BY moment)
 ), areas AS (
-  SELECT step, moment,
-    sum(running * coalesce(span, 0)) OVER (PARTITION BY step ORDER BY moment) - running * coalesce(span, 0) AS area
-  FROM moments
+  SELECT step, moment, running, coalesce(sum(running * span) OVER earlier, 0) AS area,
+    coalesce(sum(span // nullif(running, 0)) OVER earlier, 0) AS own_us
+  FROM moments WINDOW earlier AS (PARTITION BY step ORDER BY moment ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
 ), loads AS (
-  SELECT calls.*, round((b.area - a.area) / (ended - began))::BIGINT AS at_once FROM calls
+  SELECT calls.*, round((b.area - a.area) / (ended - began))::BIGINT AS held,
+    greatest(held, a.running)::BIGINT AS at_once, b.own_us - a.own_us AS own_us
+  FROM calls
   JOIN areas a ON a.step = calls.step AND a.moment = began JOIN areas b ON b.step = calls.step AND b.moment = ended
 )
-SELECT step, count(*) AS calls, round(avg(at_once), 1) AS mean_at_once, max(at_once) AS most_at_once,
-  round(median(ran_s) FILTER (status = 'completed'), 4) AS median_s, count(*) FILTER (status <> 'completed') AS failed
-FROM loads GROUP BY step, ceil(log2(at_once)) ORDER BY step, most_at_once""")  # noqa: S608
+SELECT step, count(*) AS calls, round(avg(at_once), 1) AS mean_at_once, max(held) AS most_at_once,
+  round(median(ran_s) FILTER (status = 'completed'), 4) AS median_s, count(*) FILTER (status <> 'completed') AS failed,
+  round(1e6 * (count(*) - failed) / greatest(sum(own_us), 1), 6) AS done_per_s
+FROM loads GROUP BY step, ceil(log2(at_once)) ORDER BY step, mean_at_once""")  # noqa: S608
 
 
 def curves_of(asked: Asked) -> dict[str, list[Load]]:
     """By step, from the lowest load up. Where no call has completed, they take for ever."""
     found: dict[str, list[Load]] = {}
-    for step, calls, at_once, most, median_s, failed in asked.values:
+    for step, calls, at_once, most, median_s, failed, per_second in asked.values:
         if calls >= _CALLS_MIN:
             took_s = float("inf") if median_s is None else median_s
-            found.setdefault(step, []).append(Load(calls, at_once, most, took_s, failed))
+            found.setdefault(step, []).append(Load(calls, at_once, most, took_s, failed, per_second))
     return found
 
 

@@ -13,7 +13,7 @@ from node.features.optimizing.paper.outcome import EXECUTIONS_MIN, Change, Outco
 from node.features.optimizing.patches import patched, set_field
 from node.features.optimizing.rules._gains import figure, gain, less
 from node.features.optimizing.rules._loads import Load, ask_loads, curves_of, flat_part, often, takes_s
-from node.features.optimizing.rules.rule import Asked, Look, quoted
+from node.features.optimizing.rules.rule import Asked, Look, quoted, work_of
 from node.features.optimizing.suggestion import Found, Promise, SetField
 from workflow.messages import Concurrency
 from workflow.policy import concurrency_max
@@ -29,7 +29,7 @@ _CALLERS_MAX: Final = 4
 _UP_MAX: Final = 4
 """Times the limit, in one change."""
 _BEYOND: Final = 2.5
-"""Times the highest load that was seen. A limit that holds hides what lies above it."""
+"""Times the highest load that was seen: a `policy.concurrency` hides all that lies above it. Not for loops."""
 _GROWS: Final = 2.5
 _GROWS_S: Final = 0.05
 _GAIN_MIN: Final = 0.2
@@ -68,7 +68,7 @@ def find(look: Look) -> Iterator[Found]:
         callers = [id for id in by_time[:_CALLERS_MAX] if spent[id] >= spent[by_time[0]] / 10]
         if not callers:
             continue
-        asked = ask_loads(look, callers)
+        asked = ask_loads(look, callers, look.versions_of(*callers, by=work_of))
         curves = curves_of(asked)
         if len(curves) == len(callers) and (
             found := judge.down(limit, callers[0], curves[callers[0]], asked)
@@ -110,24 +110,37 @@ class _Judge:
             return None
         seen = min(flat[-1].most for flat in flats)
         is_flat = all(len(flat) == len(curve) for flat, curve in zip(flats, curves.values(), strict=True))
-        ways = [(_UP_MAX, 1.0), (2, 1.0), *[(2, _BEYOND)] * is_flat]
-        tries = [(min(useful, int(seen * beyond), times * limit.most), beyond) for times, beyond in ways]
+        own = curves_of(ask_loads(self._look, list(curves), [self._look.version])).values()
+        # each execution has a loop's limit to itself, and what they make together grows with it
+        usual = max(map(often, own), default=limit.most) / limit.most
+        highest = max((curve[-1].most for curve in own), default=limit.most) / limit.most
+        known = min(seen, int(1.1 * seen / usual)) if limit.is_loop else seen
+        ways = [(_UP_MAX, 1.0), (2, 1.0), *[(2, _BEYOND)] * (is_flat and not limit.is_loop)]
+        tries = [(min(useful, int(known * beyond), times * limit.most), beyond) for times, beyond in ways]
         for most, beyond in dict.fromkeys(each for each in tries if each[0] >= 1.5 * limit.most):
             outcome = self._replay(limit, most, beyond)
             if outcome.verdict == "beyond_load":
                 continue
             if (promise := _sooner(outcome)) is None:
                 return None
-            together = max(map(often, curves.values())) * most / limit.most  # executions overlap
-            unseen = f"more than {seen} calls at once were never seen" * (beyond > 1 or together > 1.1 * seen)
+            doubt = ""
+            if beyond > 1 or highest * most > 1.1 * seen:
+                doubt = (
+                    f"more than {seen} calls at once were {'never seen' if is_flat else 'seen to go worse'}"
+                )
+                doubt += ", and executions that overlap would make more" * limit.is_loop
+            text = doubt or f"times are flat up to {seen} at once"
             return self._found(
                 limit,
                 most,
                 promise,
                 asked,
-                f"replay of {outcome.executions:,} executions; times are flat up to {seen} at once",
-                needs_person=unseen,
-                assumes=(*outcome.assumes, *[f"{unseen}: the service takes them as well"] * bool(unseen)),
+                f"replay of {outcome.executions:,} executions; {text}",
+                doubt=doubt,
+                assumes=(
+                    *outcome.assumes,
+                    *[f"the service takes more than {seen} calls at once as well"] * bool(doubt),
+                ),
                 costs=(f"up to {figure(most / limit.most)} times as many calls at once",),
             )
         return None
@@ -142,8 +155,14 @@ class _Judge:
         filled = min(limit.most, usual.at_once)  # above the limit, executions or keys overlap
         least = max(round(knee.at_once * filled / usual.at_once), 1)
         for most in (each for each in (least, 2 * least) if each <= round(filled) / 2):
-            outcome = self._replay(limit, most, 1.0)
-            promise = _sooner(outcome)
+            outcome, alike, at_best = self._replay(limit, most, 1.0), [], 1.0
+            if limit.is_loop and not _is_no_slower(outcome) and self._is_own_load(limit, usual):
+                # A replay lets calls share a service. Behind a queue the last ones wait, and it takes them for slow.
+                then_s = max(most / knee.per_second, takes_s(curve, most))
+                outcome = self._replay(limit, most, 1.0, {step: then_s})
+                alike = [f"with {most} at once each call of {step} takes {figure(then_s)} s"]
+                at_best = takes_s(curve, most) / then_s  # if all take what the usual one did
+            promise = _sooner(outcome, at_best)
             if promise is None and limit.is_loop and _is_no_slower(outcome):
                 promise = self._shorter_calls(step, takes_s(curve, usual.at_once * most / filled))
             if promise is None:
@@ -152,9 +171,13 @@ class _Judge:
                 f"replay of {outcome.executions:,} executions; {figure(knee.median_s)} s with "
                 f"{figure(knee.at_once)} at once, {figure(usual.median_s)} s with {figure(usual.at_once)}"
             )
-            assumes = (*outcome.assumes, "the load makes the calls slow, and not slow calls the load")
+            assumes = (*outcome.assumes, *alike, "the load makes the calls slow, and not slow calls the load")
             return self._found(limit, most, promise, asked, text, assumes=assumes)
         return None
+
+    def _is_own_load(self, loop: _Limit, load: Load) -> bool:
+        """One execution makes it: it is not that of several, which pile up when calls are slow for other reasons."""
+        return load.at_once <= 1.1 * min(loop.most, self._useful(loop))
 
     def _shorter_calls(self, step: str, then_s: float) -> Promise | None:
         """The loop takes as long, and its calls wait in it instead of at the service."""
@@ -180,10 +203,12 @@ class _Judge:
         [(held_up,)] = look.tables.rows(f"SELECT avg((limited_s > {_GAIN_S_MIN})::INT) FROM {rows}")  # noqa: S608
         return concurrency_max if (held_up or 0) >= 0.05 else 0
 
-    def _replay(self, limit: _Limit, most: int, beyond: float) -> Outcome:
+    def _replay(
+        self, limit: _Limit, most: int, beyond: float, times: dict[str, float] | None = None
+    ) -> Outcome:
         self._look.check_time()
         definition = patched(self._look.outline.payload, [limit.edit(most)])
-        return self._paper.what_if(Change(definition=definition, beyond=beyond))
+        return self._paper.what_if(Change(definition=definition, beyond=beyond, takes_s=times or {}))
 
     @cached_property
     def _paper(self) -> Paper:
@@ -217,11 +242,12 @@ class _Judge:
         )
 
 
-def _sooner(outcome: Outcome) -> Promise | None:
+def _sooner(outcome: Outcome, at_best: float = 1.0) -> Promise | None:
     if outcome.prediction is None or outcome.recorded is None or not _is_no_slower(outcome):
         return None
     before, after, saved = outcome.recorded.p95_s, outcome.prediction.p95_s, outcome.prediction.p95_gain_s
-    low, high = max(after.low - _OFF * saved.likely, after.low / 2), after.high + _OFF * saved.likely
+    low = at_best * max(after.low - _OFF * saved.likely, after.low / 2)
+    high = after.high + _OFF * saved.likely
     if saved.low <= 0 or saved.likely < max(_GAIN_MIN * before, _GAIN_S_MIN) or high >= before:
         return None
     text = f"p95 {figure(before)} s -> {figure(low)} to {figure(high)} s"

@@ -122,7 +122,7 @@ GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
             saved.promise("attempts", step.id, less(saved.each, saved.each, "attempts")),
             asked.evidence(f"{seen['retries']:,} retries, 0 cured", seen["retries"]),
             steps=(step.id,),
-            needs_person=next(iter(differs), "") or _doubt(seen["retries"], is_spread=is_spread),
+            doubt=next(iter(differs), "") or _doubt(seen["retries"], is_spread=is_spread),
             assumes=(_rarely(seen["failures"]),),
             could_differ=tuple(differs),
         )
@@ -183,7 +183,7 @@ FROM tries WHERE attempt > 1 AND {ENDED} GROUP BY 1 ORDER BY 1""")  # noqa: S608
         saved.promise("attempts", step.id, less(saved.each, saved.each, "attempts")),
         asked.evidence(f"{sum(beyond):,} retries after attempt {most}, 0 cured", sum(beyond)),
         steps=(step.id,),
-        needs_person=next(iter(differs), "") or _doubt(sum(beyond), is_spread=True),
+        doubt=next(iter(differs), "") or _doubt(sum(beyond), is_spread=True),
         assumes=(_rarely(beyond[0]), "no outage comes that only the later attempts would outlast"),
         could_differ=differs,
     )

@@ -149,9 +149,10 @@ class Look:
     def found(
         self, key: str, title: str, edits: Sequence[Edit], promise: Promise, evidence: Evidence, **more: Any
     ) -> Found:
-        """`more`: further fields of Found. A rule's own `needs_person` adds to what the definition says."""
-        own = more.pop("needs_person", "")
-        why = own or safety.needs_person(self.outline, edits, is_called=self.is_called)
+        """`more`: further fields of Found. `needs_person` is for a rule whose patches always need one. `doubt` is a
+        reason from the evidence; one from the definition comes first, for it tells how a result could change."""
+        always, doubt = more.pop("needs_person", ""), more.pop("doubt", "")
+        why = always or safety.needs_person(self.outline, edits, is_called=self.is_called) or doubt
         steps = more.pop("steps", steps_of(edits))
         return Found(self.kind, key, steps, title, tuple(edits), promise, evidence, why, **more)
 

@@ -86,7 +86,7 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
         saved.promise("mean_s", step.id, less(low, high, "s")),
         asked.evidence(text, seen["hung"]),
         steps=tuple(dict.fromkeys([step.id, *(edit.step for edit in _edits(look, step, bound, new_s))])),
-        needs_person=next(iter(differs), "") or "few attempts have been seen" * is_few,
+        doubt=next(iter(differs), "") or "few attempts have been seen" * is_few,
         assumes=(
             f"what has not completed after {written(new_s)} never will (under {longer} outlast the longest seen)",
             "inputs and the service stay as they were",
