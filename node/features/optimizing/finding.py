@@ -87,7 +87,7 @@ def findings(tables: Tables, asked: FindSuggestions, clock: Callable[[], float] 
     except _OF_THE_MACHINE:
         raise
     except Exception as error:
-        faults.append(f"it has raised {error!r}"[:500])
+        return Findings(tuple(found.values()), (*faults, f"it has raised {error!r}"[:500]), has_raised=True)
     return Findings(tuple(found.values()), tuple(faults))
 
 

@@ -21,11 +21,12 @@ other_versions_bytes_max: Final = 2**20
 
 class Findings(Struct, frozen=True):
     """`faults`: a line for the log about each patch that validation has refused, and about a rule that has raised.
-    `is_cut`: its time was over before it had seen every step."""
+    `is_cut`: its time was over before it had seen every step. `has_raised`: it has not come to its end either."""
 
     found: tuple[Found, ...] = ()
     faults: tuple[str, ...] = ()
     is_cut: bool = False
+    has_raised: bool = False
 
 
 class FindSuggestions(Inquiry[Findings], frozen=True):

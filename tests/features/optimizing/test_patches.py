@@ -122,6 +122,7 @@ def test_a_patch_that_is_refused_is_a_fault_and_what_was_found_before_a_rule_rai
     rule(find)
     found = history.findings("own", flow(step("a")))
     assert [each.key for each in found.found] == ["good"]
+    assert found.has_raised
     assert "another workflow starts this one" in found.found[0].needs_person
     for fault, words in zip(found.faults, ("timeout_s", "changes nothing", "KeyError"), strict=True):
         assert words in fault
