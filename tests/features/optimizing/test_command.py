@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cli.main import _run
 from cli.optimizing import trying as trying_command
+from node.features.optimizing.inquiries import Findings, FindSuggestions
 from node.features.optimizing.looking import used_of
 from node.features.optimizing.rows import Seen
 from node.features.optimizing.state import NoteLook
@@ -81,6 +82,15 @@ async def test_an_empty_list_says_why(rig, typed):
             rig.wait(10)
         status, out, err = await typed(rig.node, "order")
         assert (status, says in err) == (0, True), out + err
+
+
+async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig, typed, monkeypatch):
+    await rig.run(1)
+    for findings, says in ((Findings(is_cut=True), "in its time"), (Findings(has_raised=True), "has failed")):
+        monkeypatch.setattr(FindSuggestions, "answer", lambda *_, findings=findings: findings)
+        rig.wait(100)
+        err = (await typed(rig.node, "order"))[2]
+        assert ("is incomplete" in err, says in err, "nothing to suggest" in err) == (True, True, False)
 
 
 async def test_without_analytics_it_says_what_is_missing(tmp_path, typed):
