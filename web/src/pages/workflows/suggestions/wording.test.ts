@@ -35,10 +35,12 @@ test("a kind that was never tried has broken no promise", () => {
 })
 
 test("too few executions are not taken for a sound workflow", () => {
-  const of = { version: 2, looked_at: "2026-01-01T00:00:00Z", executions_min: 20 } as Suggested
+  const problems: string[] = []
+  const of = { version: 2, looked_at: "2026-01-01T00:00:00Z", executions_min: 20, problems } as Suggested
   expect(whyNone({ ...of, executions: 19 })[1]).toContain(
     "19 executions in the last 14 days. The rules need 20",
   )
   expect(whyNone({ ...of, executions: 20 })[0]).toBe("Nothing to suggest")
+  expect(whyNone({ ...of, executions: 20, problems: ["cut short"] })[0]).toBe("The look is incomplete")
   expect(whyNone({ ...of, executions: 0, looked_at: null })[1]).toContain("have not looked")
 })
