@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from hashlib import sha256
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from node.features.optimizing import rows
 from node.features.optimizing.rows import Answer, Book, Outcome, Result, Seen, Suggestion
@@ -46,13 +46,13 @@ def looked(book: Book, seen: Seen, found: Iterable[Found], unseen: Collection[st
 def is_answered(book: Book, found: Found) -> bool:
     """Was it declined or turned back, with more than half of this evidence?"""
     return any(
-        not each.edits and found.evidence.weight < 2 * each.weight for each in _answers_to(book, found)
+        not each.was_live and found.evidence.weight < 2 * each.weight for each in _answers_to(book, found)
     )
 
 
-def was_taken_back(book: Book, found: Found) -> bool:
-    """Were these edits live once?"""
-    return any(each.edits == _digest(found) for each in _answers_to(book, found))
+def was_live(book: Book, found: Found) -> bool:
+    """Has a suggestion changed the same thing before, to whichever value?"""
+    return any(each.was_live for each in _answers_to(book, found))
 
 
 def _answers_to(book: Book, found: Found) -> list[Answer]:
@@ -61,10 +61,6 @@ def _answers_to(book: Book, found: Found) -> list[Answer]:
 
 def _key(found: Found) -> str:
     return found.key if len(found.key) <= _NAME_CHARS else sha256(found.key.encode()).hexdigest()
-
-
-def _digest(found: Found) -> str:
-    return sha256(ascii([astuple(each) for each in found.edits]).encode()).hexdigest()[:16]
 
 
 def ended(book: Book, result: Result, version: int, by: str, now: float) -> Book:
@@ -81,9 +77,8 @@ def ended(book: Book, result: Result, version: int, by: str, now: float) -> Book
         others = [each for each in book.outcomes if each.result.number != result.number]
         return replace(book, outcomes=(*others, outcome))
     book = replace(book, outcomes=(*book.outcomes, outcome))
-    edits = _digest(found) if result.outcome in _LIVE else ""
-    answer = Answer(found.kind, _key(found), max(found.evidence.weight, 1), edits)
-    outdated = [each for each in _answers_to(book, found) if each.edits == edits]
+    answer = Answer(found.kind, _key(found), max(found.evidence.weight, 1), result.outcome in _LIVE)
+    outdated = [each for each in _answers_to(book, found) if each.was_live == answer.was_live]
     return replace(
         book,
         suggestions=tuple(each for each in book.suggestions if each is not suggestion),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -23,7 +24,13 @@ from node.features.optimizing.inquiries import FindSuggestions, other_versions_b
 from node.features.optimizing.life import TEXT_CHARS, is_answered
 from node.features.optimizing.offers import offers_of
 from node.features.optimizing.paper.questions import nodes_of
-from node.features.optimizing.rows import Seen, entries_of_workflow_max, size_of, suggestion_bytes_max
+from node.features.optimizing.rows import (
+    Seen,
+    entries_of_workflow_max,
+    size_of,
+    suggested_bytes_of_workflow_max,
+    suggestion_bytes_max,
+)
 from node.features.optimizing.state import NoteLook, book_of, record_of
 from node.features.optimizing.suggestion import DAYS, Found
 from node.features.optimizing.trying.inquiries import CountTraffic, Traffic
@@ -179,6 +186,11 @@ class Look:
         if findings.is_cut:
             self._unseen.append(kind)
             self._problems.append(f"the rule {kind} has not seen every step in its time (limit: rule_s_max)")
+        if findings.has_raised:
+            self._unseen.append(kind)
+            self._problems.append(
+                f"the rule {kind} has failed; the leader's log has why (optimizing.rule_fault)"
+            )
         for each in findings.found:
             if (size := size_of(each)) > suggestion_bytes_max:
                 self._fault(kind, f"a suggestion has {size} bytes (limit: suggestion_bytes_max)")
@@ -198,7 +210,8 @@ class Look:
         found.sort(
             key=lambda each: each.promise.high / each.promise.before if each.promise.before > 0 else 1.0
         )
-        return found[:entries_of_workflow_max]
+        sizes = accumulate(map(size_of, found[:entries_of_workflow_max]))
+        return found[: sum(size <= suggested_bytes_of_workflow_max for size in sizes)]
 
 
 async def _takes(leader: Coordinator, payload: bytes, plan: bytes) -> dict[str, Takes]:

@@ -55,7 +55,7 @@ class Office:
         self._busy: dict[str, asyncio.Future[None]] = {}
         self._wanted: dict[str, _Wanted] = {}
         self._looked: set[str] = set()  # `auto` has yet to see what that has found
-        self._put_off: dict[str, float] = {}  # hourly looks that have failed, and when
+        self._served: dict[str, float] = {}  # hourly looks, and when: they may fail, or their rows be dropped
         self._turns: dict[str, asyncio.Lock] = {}
         self._hourly: asyncio.Task[None] | None = None
         _OFFICES[leader] = self
@@ -118,10 +118,12 @@ class Office:
     async def look_at_due(self) -> None:
         """One workflow after the other, while there is a processor to spare."""
         now = self.leader.cluster_clock.now()
-        self._put_off = {key: at for key, at in self._put_off.items() if now < at + looking.LOOK_S}
+        self._served = {key: at for key, at in self._served.items() if now < at + looking.LOOK_S}
         for key in await looking.due(self.leader):
-            if key in self._put_off or book_of(self.leader.state, key).looked_at > now:
+            if key in self._served or book_of(self.leader.state, key).looked_at > now:
                 continue
+            if self._turn_of(key).locked():
+                continue  # other tenants do not wait for the looks that this one asks for
             try:
                 await self._look(key, self._has_room)
             except looking.NoProcessor:
@@ -130,11 +132,11 @@ class Office:
             except ThaiyyalError as error:
                 if not self.leader.is_leading:
                     return
-                self._put_off[key] = now
                 about = dict(zip(("tenant", "workflow"), name_of(key), strict=True), error=error.message)
                 log.warning(
                     "the rules cannot look at a workflow", extra={"event": "optimizing.unseen", **about}
                 )
+            self._served[key] = now
 
     async def look(self, key: str, since: float, wait_s: float) -> bool:
         """One that was asked for at that time or later. False: it is still under way. Raises why it has failed."""
@@ -168,8 +170,11 @@ class Office:
             return error
         return None
 
+    def _turn_of(self, key: str) -> asyncio.Lock:
+        return self._turns.setdefault(name_of(key)[0], asyncio.Lock())
+
     async def _look(self, key: str, has_room: Callable[[], Awaitable[bool]] | None) -> None:
-        async with self._turns.setdefault(name_of(key)[0], asyncio.Lock()):
+        async with self._turn_of(key):
             book, workflow = book_of(self.leader.state, key), self.leader.state.workflows.get(key)
             if (
                 book.trying is not None

@@ -30,15 +30,15 @@ from node.features.optimizing.trying import endings, planning
 from node.features.optimizing.trying.acting import standing_of, to_keep
 from node.features.optimizing.trying.beginning import begin, suggestions_in
 from node.features.optimizing.views import (
-    PlanView,
     SuggestionsView,
     SuggestionView,
+    TryingView,
     missing_of,
     suggestion_view,
     trying_view,
     view_of,
 )
-from node.tenants import key_of, own_tenant
+from node.tenants import key_of, name_of, own_tenant
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
@@ -134,13 +134,26 @@ async def looked(ask: Ask, workflow_id: str) -> SuggestionsView:
 
 
 class Wish(Struct, frozen=True, array_like=True):
-    """`if_version`: only while this one is live."""
+    """What somebody wants tried."""
 
     workflow_id: str
     numbers: tuple[int, ...]
     terms: Terms = planning.TERMS
     reason: str = ""
-    if_version: int | None = None
+
+
+class PlanView(Struct, frozen=True, array_like=True):
+    """`rounds`: one release for each. `rate`: starts in a second. `takes_s`: all rounds at least; None: nothing starts
+    the workflow. `trying`: None for a dry run."""
+
+    id: str
+    rounds: tuple[tuple[int, ...], ...]
+    shares: tuple[int, ...]
+    every_s: float
+    rate: float
+    takes_s: float | None
+    warnings: list[str]
+    trying: TryingView | None = None
 
 
 class PlanTrying(Question[PlanView], frozen=True, tag=3):
@@ -173,22 +186,8 @@ class TrySuggestions(Change[PlanView], frozen=True, tag=434):
             book = book_of(leader.state, key)
             if self.key in book.keys:
                 rounds = life.rounds_of(suggestions_in(book, self.wish.numbers)) or (self.wish.numbers,)
-                times = [
-                    planning.takes_s(found, terms, book.seen.rate)
-                    for each in rounds
-                    if (found := suggestions_in(book, each))
-                ]
-                total = sum(times) if sum(times) < math.inf else None
-                return PlanView(
-                    id,
-                    rounds,
-                    terms.shares,
-                    terms.every_s,
-                    book.seen.rate,
-                    total,
-                    [],
-                    trying_view(leader, key),
-                )
+                plan = _plan_at(leader, key, rounds, terms, book.seen.rate)
+                return replace(plan, trying=trying_view(leader, key))
             command = _command(leader, self.wish, self.key)
             plan = await _plan(leader, command)
             try:
@@ -212,7 +211,6 @@ class DeclineSuggestion(Change[SuggestionsView], frozen=True, tag=432):
     workflow_id: str
     number: int
     reason: str
-    if_version: int | None = None
     key: OnceKey = ""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> SuggestionsView:
@@ -223,7 +221,6 @@ class DeclineSuggestion(Change[SuggestionsView], frozen=True, tag=432):
             key, self.key, self.number, leader.asker("")[0], self.reason[: life.TEXT_CHARS]
         )
         if self.key not in book_of(leader.state, key).keys:
-            _check_live(leader, self.workflow_id, self.if_version)
             with _as_errors():
                 command.check(leader.state)
             _check_rights(leader, self.workflow_id, for_real=True)
@@ -281,14 +278,6 @@ def _check_possible(leader: Coordinator) -> None:
         raise Conflict(missing)
 
 
-def _check_live(leader: Coordinator, workflow_id: str, wanted: int | None) -> None:
-    live = registered(leader.state, own_tenant(), workflow_id).current.version
-    if wanted not in (None, live):
-        raise Conflict(
-            f"version {live} of {workflow_id} is live, and {wanted} was expected: look at it again"
-        )
-
-
 @contextmanager
 def _as_errors() -> Iterator[None]:
     try:
@@ -309,7 +298,6 @@ def _command(leader: Coordinator, wish: Wish, once: str) -> state.Try:
         text = f"name 1 to {tried_at_once_max} suggestions (limit: tried_at_once_max)"
         raise RequestInvalid(f"numbers: {text}", code="invalid_value", problems=[Problem("numbers", text)])
     planning.check_terms(wish.terms)
-    _check_live(leader, wish.workflow_id, wish.if_version)
     with _as_errors():
         suggestions = [open_one(leader.state, key, number) for number in numbers]
         trying = Trying(
@@ -324,12 +312,20 @@ def _command(leader: Coordinator, wish: Wish, once: str) -> state.Try:
 
 async def _plan(leader: Coordinator, command: state.Try) -> PlanView:
     key, trying = command.workflow, command.trying
-    rounds = [suggestions_in(book_of(leader.state, key), each) for each in trying.rounds]
     with acting_as(None):
         rate = (await traffic_of(leader, office_of(leader).tables, key)).value.rate
-    _key(leader, command.id)
-    terms = trying.terms
-    times = [planning.takes_s(each, terms, rate) for each in rounds]
+    with _as_errors():
+        command.check(leader.state)  # a look may have come between
+    return _plan_at(leader, key, trying.rounds, trying.terms, rate)
+
+
+def _plan_at(
+    leader: Coordinator, key: str, rounds: tuple[tuple[int, ...], ...], terms: Terms, rate: float
+) -> PlanView:
+    """Times and warnings are of those that are still open."""
+    book = book_of(leader.state, key)
+    still_open = [found for each in rounds if (found := suggestions_in(book, each))]
+    times = [planning.takes_s(each, terms, rate) for each in still_open]
     total = sum(times) if sum(times) < math.inf else None
-    warnings = planning.warnings_of(leader.state, key, rounds, times)
-    return PlanView(command.id, trying.rounds, terms.shares, terms.every_s, rate, total, warnings)
+    warnings = planning.warnings_of(leader.state, key, still_open, times) if still_open else []
+    return PlanView(name_of(key)[1], rounds, terms.shares, terms.every_s, rate, total, warnings)

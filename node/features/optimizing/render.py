@@ -16,10 +16,10 @@ from node.errors import Conflict
 from node.features.optimizing.looking import EXECUTIONS_MIN
 from node.features.optimizing.paper.outcome import Outcome as Replayed
 from node.features.optimizing.patches import PatchInvalid, patched
-from node.features.optimizing.questions import OneView
+from node.features.optimizing.questions import OneView, PlanView
 from node.features.optimizing.rows import TRYING_S, Outcome, suggestion_bytes_max
 from node.features.optimizing.suggestion import Edit
-from node.features.optimizing.views import PlanView, SuggestionsView, SuggestionView, TryingView
+from node.features.optimizing.views import SuggestionsView, SuggestionView, TryingView
 from node.inquiry import Answered
 from workflow.versions.difference import change_object, difference
 from workflow.versions.layout import as_json, tree_of

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node import clocks
-from node.worker.held.machine import SELF, VERSION_2, cpu_quota, place_of, text_of
+from node.worker.held.machine import SELF, VERSION_2, millicpu_here, place_of, text_of
 
 SPARE: Final = 0.5
 """Of a processor, that nobody has used."""
@@ -35,7 +35,7 @@ async def has_processor() -> bool:
         return os.getloadavg()[0] <= (os.cpu_count() or 1) - SPARE
     await asyncio.sleep(_WATCHED_S)
     second = await asyncio.to_thread(_sample) or first
-    quota = await asyncio.to_thread(cpu_quota)
+    quota = await asyncio.to_thread(millicpu_here) / 1000
     return spare_between(first, second, quota) >= min(SPARE, quota / 2)
 
 
@@ -45,10 +45,10 @@ def _sample() -> Sample | None:
     if not lines:
         return None
     own = {f"cpu{each}" for each in os.sched_getaffinity(0)}
-    ticks = sum(
-        int(each) for line in lines if line[0] in own for each in line[4:6]
-    )  # idle, or waiting for a disk
-    return Sample(clocks.awake(), ticks / os.sysconf("SC_CLK_TCK"), _used_s())
+    # Idle is what is not known to be busy: some sandboxes count nothing, or number the processors otherwise.
+    busy = sum(int(each) for line in lines if line[0] in own for each in (*line[1:4], *line[6:9]))
+    now = clocks.awake()
+    return Sample(now, len(own) * now - busy / os.sysconf("SC_CLK_TCK"), _used_s())
 
 
 def _used_s() -> float:

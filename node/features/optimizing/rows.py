@@ -63,13 +63,13 @@ class Suggestion(Struct, array_like=True, frozen=True):
 
 
 class Answer(Struct, array_like=True, frozen=True):
-    """It is not suggested until its evidence has twice this `weight`. With `edits`, a digest: these were made live
-    once, and only `auto` leaves them out, since somebody has taken them back."""
+    """It is not suggested until its evidence has twice this `weight`. `was_live`: it is suggested all the same,
+    and only `auto` leaves it out: somebody may have taken the change back."""
 
     kind: str
     key: str
     weight: int
-    edits: str = ""
+    was_live: bool = False
 
 
 class Measured(Struct, array_like=True, frozen=True):
@@ -186,7 +186,7 @@ def size_of(found: Found) -> int:
     texts = [found.kind, found.key, found.title, found.needs_person, found.promise.text, found.promise.step]
     texts += [*found.steps, *found.assumes, *found.could_differ, *found.costs]
     texts += [evidence.text, evidence.sql, evidence.rows, *evidence.columns]
-    texts += [str(part) for edit in found.edits for part in astuple(edit)]
+    texts += ["".join(part) for edit in found.edits for part in astuple(edit)]  # a text, or a path
     return sum(len(text.encode(errors="replace")) + 4 for text in texts)
 
 

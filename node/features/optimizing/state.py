@@ -22,6 +22,7 @@ from node.features.optimizing import life, rows
 from node.features.optimizing.rows import Auto, Book, Books, Record, Result, Seen, Suggestion, Trying
 from node.features.optimizing.suggestion import Found
 from node.tenants import name_of
+from thaiyyal.names import LIVE
 
 BOOKS: Final = Table("suggestions", "id TEXT, row BLOB", Books, home="tenant", is_big=True)
 RECORDS: Final = Table("suggestion_kinds", "tenant TEXT, row BLOB", Rows[str, Record], home="tenant")
@@ -133,14 +134,15 @@ class Decline(_Call, frozen=True, tag=432):
     def check(self, state: State) -> None:
         open_one(state, self.workflow, self.number)
         trying = book_of(state, self.workflow).trying
-        if trying is not None and self.number in trying.rounds[0]:
+        if trying is not None and trying.release and self.number in trying.rounds[0]:
             text = f"suggestion {self.number} is being tried: `thaiyyal-node workflows rollback {self.id}` ends that"
             raise Refusal("conflict", text)
 
     def changed(self, book: Book, now: float) -> Book:
         if book.trying is not None:
             rounds = [tuple(n for n in each if n != self.number) for each in book.trying.rounds]
-            book = replace(book, trying=replace(book.trying, rounds=tuple(filter(None, rounds))))
+            left = tuple(filter(None, rounds))
+            book = replace(book, trying=replace(book.trying, rounds=left) if left else None)
         return life.ended(book, Result(self.number, rows.DECLINED, self.reason), 0, self.by, now)
 
     def told(self) -> Told:
@@ -181,10 +183,13 @@ class Try(_Call, frozen=True, tag=434):
         for number in sorted(self.trying.numbers):
             open_one(state, self.workflow, number)
         if (other := book_of(state, self.workflow).trying) is not None:
-            text = f"{self.id} is trying {_listed(other.rounds[0])}: wait for the end, or roll it back"
-            raise Refusal("conflict", text)
-        if (release := state.workflows[self.workflow].running) is not None:
-            raise Refusal("conflict", releasing_text(self.id, release))
+            text = f"{self.id} is trying {_listed(other.rounds[0])}: wait for the end, or "
+            raise Refusal("conflict", text + ("roll it back" if other.release else "decline it"))
+        workflow = state.workflows[self.workflow]
+        if workflow.running is not None:
+            raise Refusal("conflict", releasing_text(self.id, workflow.running))
+        if LIVE not in workflow.pointers:
+            raise Refusal("conflict", f"no version of {self.id} is live, to compare with: release one first")
 
     def changed(self, book: Book, now: float) -> Book:
         return replace(book, trying=replace(self.trying, since=now))

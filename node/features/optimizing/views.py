@@ -91,20 +91,6 @@ class SuggestionsView(Struct, frozen=True, array_like=True):
     kinds: list[KindView]
 
 
-class PlanView(Struct, frozen=True, array_like=True):
-    """`rounds`: one release for each. `rate`: starts in a second. `takes_s`: all rounds at least; None: nothing starts
-    the workflow. `trying`: None for a dry run."""
-
-    id: str
-    rounds: tuple[tuple[int, ...], ...]
-    shares: tuple[int, ...]
-    every_s: float
-    rate: float
-    takes_s: float | None
-    warnings: list[str]
-    trying: TryingView | None = None
-
-
 def view_of(leader: Coordinator, key: str) -> SuggestionsView:
     """Raises NotFound."""
     state, now, id = leader.state, leader.cluster_clock.now(), name_of(key)[1]

@@ -41,7 +41,7 @@ async def test_it_takes_only_what_needs_no_person_and_can_be_proved_in_time(rig)
     )
 
 
-async def test_it_does_not_bring_back_what_somebody_has_taken_back(rig):
+async def test_it_does_not_bring_back_what_somebody_has_taken_back_even_with_another_value(rig):
     await rig.find(found("a"))
     await rig.calls.set_auto("order", True)
     await rig.settle()
@@ -49,9 +49,17 @@ async def test_it_does_not_bring_back_what_somebody_has_taken_back(rig):
         await rig.art.releases.go_on("order")
     await rig.settle()
     await rig.art.register_workflow(order(), workflow_id="order")
-    await rig.find(found("a", weight=1000))
+    await rig.find(found("a", value=5, weight=1000))
     await rig.settle()
     assert (await rig.open(), rig.workflow.current.version) == ({2: "open"}, 1)
+
+
+async def test_it_does_not_go_by_a_look_of_yesterday(rig):
+    await rig.find(found("a"))
+    rig.wait(DAY)
+    await rig.calls.set_auto("order", True)
+    await rig.settle()
+    assert rig.book.trying is None
 
 
 async def test_one_whose_release_is_refused_is_not_tried_at_each_look(rig):

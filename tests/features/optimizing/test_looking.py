@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from node.errors import TooLarge, Unavailable
-from node.features.optimizing import rules, views
+from node.features.optimizing import room, rows, rules, views
 from node.features.optimizing.inquiries import Findings, FindSuggestions
 from node.features.optimizing.room import Sample, spare_between
 from tests.features.optimizing.trying_rig import found, order, trying
@@ -39,6 +39,20 @@ async def test_they_look_once_an_hour_at_what_was_used_while_a_processor_is_to_s
     assert await rules_asked(1) == (2, 3)
     await rig.run(1)
     assert await rules_asked(3000) == (0, 0)
+
+
+async def test_the_hourly_look_waits_for_no_tenant_and_comes_no_sooner_in_a_full_cluster(rig, monkeypatch):
+    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: Findings((found("a"),)))
+    monkeypatch.setattr(rows, "entries_max", 0)
+    await rig.run(20)
+    rig.wait(3600)
+    async with rig.office._turn_of("order"), asyncio.timeout(10):
+        await rig.office.look_at_due()
+    for _ in range(2):
+        await rig.office.look_at_due()
+        await rig.run(1)
+        rig.wait(300)
+    assert rig.office.counts["looks_total"] == 1
 
 
 async def test_left_to_itself_the_leader_looks_and_auto_tries_what_is_found(rig, monkeypatch):
@@ -112,6 +126,12 @@ async def test_below_the_feature_level_it_says_so_and_proposes_nothing(tmp_path)
         ):
             assert "feature level 18" in await refused(call, "conflict")
         assert not rig.tables.asked
+
+
+async def test_a_sandbox_that_counts_no_ticks_is_not_busy_for_ever(monkeypatch):
+    monkeypatch.setattr(room, "text_of", lambda file: "cpu 0 0 0 0 0 0 0 0\ncpu0 0 0 0 0 0 0 0 0")
+    monkeypatch.setattr(room, "_WATCHED_S", 0.01)
+    assert await room.has_processor()
 
 
 def test_a_container_at_its_quota_has_no_processor_to_spare_on_an_idle_machine():

@@ -109,6 +109,13 @@ def test_a_tenant_that_fills_the_cluster_loses_its_own(m, monkeypatch, bound, mo
     assert [len(book_of(m.state, key).suggestions) for key in (small, *large)] == [9, 0, 0, 0, 0, 9, 9]
 
 
+def test_nothing_is_tried_where_no_version_is_live(m):
+    m.do(c.RegisterWorkflow("held", PLANS[0].hash, "", "", how=Registering(PLANS[0].hash, hold=True)))
+    look(m, found("a"), key="held")
+    wish = Try("held", "", Trying(((1,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0))
+    assert "release one first" in m.do(wish).answers[0].message
+
+
 def test_they_go_with_their_workflow(m):
     look(m, found("a"), found("b"))
     m.do(Decline("w", "", 1, "ann", ""), c.DeleteWorkflow("w"))

@@ -251,6 +251,24 @@ async def test_a_change_that_a_release_refuses_leaves_nothing_to_go_on_with(rig)
     assert (rig.book.trying, rig.workflow.running) == (None, None)
 
 
+async def test_one_whose_release_cannot_begin_rests_between_attempts_and_can_be_declined(rig, monkeypatch):
+    async def unavailable(**_):
+        attempts.append(1)
+        raise Unavailable("a member is away")
+
+    await rig.try_out(1, 3)
+    attempts = []
+    monkeypatch.setattr(rig.leader, "register_workflow", unavailable)
+    with pytest.raises(Unavailable):
+        await rig.step(100, after_s=1, a=2)
+    await rig.settle()
+    waits_for = (await rig.calls.suggestions("order"))["trying"]["waits_for"]
+    assert (attempts, waits_for) == ([1], "its release to begin: a member is away")
+    assert "decline it" in await refused(rig.try_out(2), "conflict")
+    await rig.calls.decline("order", 3)
+    assert (rig.book.trying, rig.outcomes) == (None, [(1, "worse"), (3, "declined")])
+
+
 async def test_wrong_calls_are_told_what_to_do_and_a_repeated_one_changes_nothing(rig):
     assert "below 100" in await refused(rig.try_out(1, steps=[100]), "invalid_value")
     assert "14" in await refused(rig.try_out(1, every_s=5 * DAY), "invalid_value")

@@ -45,13 +45,14 @@ async def go_on(leader: Coordinator, key: str, *, may_begin: bool) -> None:
 
 
 def next_ones(leader: Coordinator, key: str) -> tuple[int, ...]:
-    """One round; none while people are at the workflow's labels."""
+    """One round; none while people are at the workflow's labels, and none by an old look: its callers may be others."""
     state, book = leader.state, book_of(leader.state, key)
     workflow = state.workflows[key]
     if (
         book.trying is not None
         or workflow.running is not None
         or workflow.current.version != book.seen.version
+        or leader.cluster_clock.now() >= book.looked_at + DAY_S
     ):
         return ()
     rounds = life.rounds_of(each for each in book.suggestions if _may_take(leader, key, each))
@@ -72,7 +73,7 @@ def _may_take(leader: Coordinator, key: str, suggestion: Suggestion) -> bool:
         found.kind in KINDS
         and not found.needs_person
         and suggestion.version == book.seen.version  # else its rule has not seen what is around it
-        and not life.was_taken_back(book, found)
+        and not life.was_live(book, found)
         and not record_of(leader.state, key).hides(found.kind, now)
         and all(at < book.looked_at for at in stopped)
         and takes_s([suggestion], TERMS, book.seen.rate) < TRYING_S

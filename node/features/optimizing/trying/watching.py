@@ -93,7 +93,9 @@ class Watching:
         """For people."""
         state, now = self._leader.state, self._leader.cluster_clock.now()
         if (release := release_of(state.workflows[key], trying)) is None:
-            return "its outcome to be recorded" if trying.release else "its release to begin"
+            if trying.release:
+                return "its outcome to be recorded"
+            return "its release to begin" + (f": {self._failed[key][1]}" if key in self._failed else "")
         action, why = judge.verdict_in(state, key, release, now)
         if why == judge.THE_PROMISE:
             asked = self._asked.get(key)
@@ -135,11 +137,19 @@ class Watching:
         if not why and now >= trying.since + rows.TRYING_S:
             why = f"its release could not begin in {DAYS} days"
         if not why:
+            if self._has_just_failed(key):
+                return
             try:
                 with acting_as(caller):
                     await begin(leader, key, trying)
             except (Conflict, Forbidden, NotFound, RequestInvalid) as error:
                 why = error.message
+            except (
+                ThaiyyalError
+            ) as error:  # each attempt may be a registration, with its line in the audit log
+                self._failed[key] = now, error.message
+                raise
+            self._failed.pop(key, None)
         if why:
             await self.end(endings.all_so(key, trying, rows.STOPPED, why, goes_on=caller is not None))
 
@@ -193,9 +203,12 @@ class Watching:
                 self._asked.pop(key, None)
                 raise
 
+    def _has_just_failed(self, key: str) -> bool:
+        return self._leader.cluster_clock.now() < self._failed.get(key, (0.0, ""))[0] + _FAILED_AGAIN_S
+
     def _is_worth_asking(self, key: str, release: Release, *, is_due: bool) -> bool:
         now, asked = self._leader.cluster_clock.now(), self._asked.get(key)
-        if now < self._failed.get(key, (0.0, ""))[0] + _FAILED_AGAIN_S:
+        if self._has_just_failed(key):
             return False
         old, new = judge.counted(self._leader.state, key, release)
         if asked is None or asked.release != release.number:
