@@ -20,7 +20,7 @@ ATTEMPTS_MIN: Final = 100
 HEADROOM: Final = 1.15
 _NEAR: Final = 1.25
 """What is asked for stays if it is enough, and at most so much more than is advised."""
-_SHARED_BYTES: Final = 2 * GIB
+SHARED_BYTES: Final = 2 * GIB
 """The address space of a shared runner, unless its node says otherwise."""
 _NAMED_MAX: Final = 5
 
@@ -104,10 +104,10 @@ def _of_shared(asked: Asked, needs: Needs) -> Advice:
         [f"the figures include {', '.join(asked.with_steps)}, which run with it"] if asked.with_steps else []
     )
     if memory.is_more:
-        size = round_memory(max(2 * _SHARED_BYTES, HEADROOM * memory.reached))
+        size = round_memory(max(2 * SHARED_BYTES, HEADROOM * memory.reached))
         why = (
             f"memory: {_of(memory.at_limit, memory)} ran out of it in a shared runner, which has "
-            f"{memory_text(_SHARED_BYTES)} of address space unless its node says otherwise; how much they need is not "
+            f"{memory_text(SHARED_BYTES)} of address space unless its node says otherwise; how much they need is not "
             "known, so try twice that"
         )
     elif not memory.percentile:
@@ -122,7 +122,7 @@ def _of_shared(asked: Asked, needs: Needs) -> Advice:
         if memory.at_limit:
             why += f"; {memory.at_limit:,} ran out of it"
     advised, why_most = _with_most(asked, Size(millicpu, size), memory)
-    is_big = size > _SHARED_BYTES / 2 or needs.cpu.percentile > HEADROOM
+    is_big = size > SHARED_BYTES / 2 or needs.cpu.percentile > HEADROOM
     return Advice(
         "add" if is_big else "slot", [why, why_cpu, *(why_most if is_big else ()), *beside], advised
     )

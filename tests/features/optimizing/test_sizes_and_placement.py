@@ -72,6 +72,15 @@ def test_a_step_that_fails_for_memory_gets_more_at_a_cost_that_is_named():
     assert found.needs_person
 
 
+@pytest.mark.parametrize(("fine", "most"), [(100, ["4GiB"]), (400, [])])
+def test_who_ran_out_of_memory_in_a_shared_runner_is_never_promised_a_cure_by_less(fine, most):
+    shared = {"reserved": None, "occupied": {"slots": 1.0}}
+    short = attempt(900, status="failed", error_code="out_of_memory", **shared)
+    payload = flow(step("train", "train", {"effect": "read"}))
+    found = history((fine, attempt(1000, **shared)), (3, short)).found("sizes", payload, offers=BIG)
+    assert [after(payload, each)["train"]["policy"]["resources"]["memory"] for each in found] == most
+
+
 def test_more_than_any_member_has_is_not_asked_for():
     assert STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, size=Size(8000, 6 * GIB)),)) == []
     assert STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, ("gpu",), Size(8000, 16 * GIB)),)) == []

@@ -13,7 +13,7 @@ from node.features.optimizing.rules._gains import TIME, figure, percent
 from node.features.optimizing.rules.rule import Look, quoted
 from node.features.optimizing.suggestion import Edit, Found, Measure, Promise
 from node.predicting.shares import Z_90, wilson
-from node.sizing.advice import Advice, Asked, advice_for, asked_in, written
+from node.sizing.advice import SHARED_BYTES, Advice, Asked, advice_for, asked_in, written
 from node.sizing.needs import Needs, needs_of
 from workflow.messages import Resources
 from workflow.resources import CPU, GIB, MEMORY, MEMORY_MAX, cpu_text, memory_text
@@ -42,6 +42,8 @@ def find(look: Look) -> Iterator[Found]:
 def _resized(look: Look, step: Asked, needs: Needs, advice: Advice) -> Found | None:
     has, new = step.resources, advice.resources
     assert new is not None, "of these verdicts"
+    if has is None and new.memory_max <= SHARED_BYTES:  # no more than those had that ran out of it
+        return None
     if has is not None and not step.writes:  # then nothing fails that would have completed
         new = replace(new, memory_max=max(new.memory_max, has.memory_max))
     more = _more(has, new)
