@@ -19,8 +19,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.proposals import Receipt
-from node.coordinator.leader.scheduler import key_of
-from node.coordinator.leader.usual_times import Use
 from node.coordinator.leader.workers import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.failures import HANDED_OVER
@@ -97,7 +95,7 @@ class Departures:
             if not _writes(ready)
             and (now - asked.first_at[key] >= ANSWER_S or left_s <= LAST_CALL_S)
             and not ends_in_time(
-                usual_s=self._usual_s(ready), ran_s=self._ran_s(worker, ready, now), left_s=left_s
+                usual_s=self._usual_s(ready), ran_s=self._leader.expectations.ran_s(ready), left_s=left_s
             )
         ]
         if late:
@@ -146,13 +144,8 @@ class Departures:
         cost_s = ready.program.costs_s[ready.attempt.segment]
         if cost_s != UNKNOWN_COST_S:
             return cost_s
-        times = self._leader.expectations.times_of(ready, Use.STEPS)
+        times = self._leader.expectations.times_of(ready)
         return None if times is None else times.quantile_s(0.9)
-
-    def _ran_s(self, worker: Worker, ready: Ready, now: float) -> float:
-        """At most. Of what another leader has handed out it is only known since when it is ready."""
-        handed = worker.handed.get(key_of(ready))
-        return now - handed[0] if handed is not None else self._leader.cluster_time - ready.attempt.since
 
     def _hand_over(self, worker: Worker, keys: list[AttemptKey], reason: str, receipt: Receipt) -> None:
         leader = self._leader

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.scheduler import is_current, key_of
-from node.coordinator.leader.usual_times import Kept, Subject, Use, subject_of
+from node.coordinator.leader.usual_times import Kept, Subject, subject_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey
@@ -112,7 +112,7 @@ class Hedging:
         sample_min = self._settings.hedge_sample_min
         p95_s = self._durations(ready).p95_s(sample_min)
         if p95_s is None:
-            times = self._leader.expectations.times_of(ready, Use.STEPS, fetch=fetch, by_size=False)
+            times = self._leader.expectations.times_of(ready, fetch=fetch, by_size=False)
             if times is None or times.count < sample_min:
                 self._untimed[key] = ready
                 return

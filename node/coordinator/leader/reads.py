@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, Page
 from node.coordinator.leader.calls import Call
-from node.coordinator.leader.expected import Range
+from node.coordinator.leader.expected import YOUNG_S, Range
 from node.coordinator.leader.views import nobody_runs, status_of, summary_from_history, summary_of, view_of
 from node.coordinator.state.effects import Accepted
 from node.coordinator.state.journal import Expansion
@@ -131,7 +131,8 @@ async def get(
     stale: bool = False,
     expects: bool = True,
 ) -> ExecutionView:
-    """See Engine. `stale`: what this replica knows, without asking the leader. `expects`: with its expected end."""
+    """See Engine. `stale`: what this replica knows, without asking the leader. `expects`: with its expected end,
+    unless the reader waits for the real one, or it has only just begun."""
     await coordinator.read_barrier(stale=stale)
     x = live_execution(coordinator, execution_id)
     if x is None:
@@ -148,7 +149,9 @@ async def get(
                 return await coordinator._ended_view(execution_id, steps=steps)
             x = live
     found = coordinator._view(x, steps=steps)
-    end = expected_end(coordinator, x) if expects and not x.status else None
+    if not expects or wait_s > 0 or x.status or coordinator.cluster_clock.now() - x.created_at < YOUNG_S:
+        return found
+    end = expected_end(coordinator, x)
     return found if end is None else replace(found, expected_end=end)
 
 

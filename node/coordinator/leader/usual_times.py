@@ -59,7 +59,7 @@ class Usual(Struct, frozen=True, array_like=True):
 
 class Kept(Struct):
     """`size`: in bytes. `old_at`: cluster time. `mark`: by which the fetcher sees that nothing has happened since.
-    `is_partial`: the tables were behind, or have not answered."""
+    `is_partial`: the tables were behind, or have not answered. `at`: when they were asked."""
 
     usual: Usual
     size: int
@@ -67,6 +67,7 @@ class Kept(Struct):
     mark: object = None
     use: Use = Use.RUNS
     is_partial: bool = False
+    at: float = 0.0
 
 
 def subject_of(x: Execution) -> Subject | None:

@@ -207,9 +207,12 @@ def _if_unusual(reason: Reason, found: tuple[float, Times] | None) -> Reason:
         return reason
     share, times = found
     of_100 = next(each for each in _UNUSUAL if share * 100 >= each)
-    whose = " steps of its type" if times.basis == "type" else ""
-    text = f"{reason.text}; takes longer than {of_100} of 100{whose} did"
-    return replace(reason, text=text, detail={**reason.detail, "longer_than": of_100 / 100})
+    if times.basis == "type":  # these may call other services, or do other work
+        name = "longer_than_type"
+        told = f"has too few times of its own, and takes longer than {of_100} of 100 steps of its type did"
+    else:
+        name, told = "longer_than", f"takes longer than {of_100} of 100 did"
+    return replace(reason, text=f"{reason.text}; {told}", detail={**reason.detail, name: of_100 / 100})
 
 
 def _of_attempt(

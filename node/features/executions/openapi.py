@@ -60,8 +60,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
             "expected_end": {
                 **ref("ExpectedTime"),
-                "description": "When one execution is read. Absent where it has ended, is paused or held, or too few "
-                "like it are known.",
+                "description": "When one execution is read without `wait_s`. Absent where it has ended, is paused or "
+                "held, or too few like it are known.",
             },
             "deduplicated": {
                 "type": "boolean",

@@ -70,7 +70,30 @@ async def test_the_tables_are_asked_only_for_a_reader_and_only_when_they_can_kno
         await t.history("order", [(1, 1)])
         await asyncio.sleep(5)
         await t.left(young)
+        assert len(t.queries) == 1, "one more beside 50 is little news"
+        await t.history("order", [(1, 1)] * 2)
+        await asyncio.sleep(5)
+        await t.left(young)
         assert len(t.queries) == 2
+
+
+@virtual
+async def test_who_waits_or_reads_what_has_just_begun_costs_nothing_and_a_fault_fails_no_read(
+    tmp_path, monkeypatch
+):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL[:20])
+        id = await t.start("order", 8, 2)
+        await t.twice(lambda: t.leader.get(id, wait_s=1))
+        assert t.queries == []
+        assert await t.left(id) is not None
+        young = await t.start("order", 8, 2)
+        assert await t.left(young) is None
+        await asyncio.sleep(1)
+        monkeypatch.setattr(expected, "bytes_given", None)
+        assert await t.left(young) is None
+        assert (await t.leader.why(young)).reasons[0].code == "running"
+        assert t.cluster.remote.empty_at("v1", None) is None
 
 
 @virtual
@@ -82,7 +105,7 @@ async def test_reads_are_answered_while_the_tables_fail_and_keep_the_times_that_
         await asyncio.sleep(1)
         assert await t.left(id) is not None
         t.failure = Unavailable("no voter has the tables")
-        await asyncio.sleep(7)
+        await t.history("order", [(7, 1)] * 2)
         id, other = await t.start("order", 5, 2), await t.start("one", 5)
         for _ in range(3):
             await asyncio.sleep(1)
@@ -124,7 +147,10 @@ async def test_a_tenant_learns_nothing_of_another_and_under_rules_a_workflow_not
         await asyncio.sleep(4)
         assert "longer" not in (await t.twice(lambda: t.leader.why(theirs))).reasons[0].text
         [reason] = (await t.twice(lambda: t.leader.why(ours))).reasons
-        assert reason.text.endswith("takes longer than 99 of 100 steps of its type did")
+        assert reason.text.endswith(
+            "few times of its own, and takes longer than 99 of 100 steps of its type did"
+        )
+        assert reason.detail == {"worker": "v1", "longer_than_type": 0.99}
         t.leader.state.rights.put_rules("default", "permit(principal, action, resource);", 0, t.now(), "ann")
         assert "longer" not in (await t.leader.why(ours)).reasons[0].text
         assert t.queries == ["default"]
@@ -213,6 +239,11 @@ async def test_a_node_that_drains_is_empty_when_its_last_task_ends(tmp_path):
         assert await left(t.now() + 2) == approx((2, 2))
         await asyncio.sleep(8)
         assert await left() is None
+        await asyncio.sleep(12)
+        id = await t.start("hedged", 20)
+        await asyncio.sleep(1)
+        await t.twice(lambda: t.leader.why(id))
+        assert await t.twice(left) is None, "other steps of its type do not tell when it ends"
 
 
 @virtual
@@ -270,6 +301,8 @@ async def test_a_budget_tells_what_is_under_way_and_when_the_last_of_it_ends(tmp
         assert (found[whole].executions, found[whole].expected_end) == (3, None)
         assert found[of_order].executions == 2
         assert [each - t.now() for each in found[of_order].expected_end] == approx([5.4, 8.6], abs=0.25)
+        with acting_as(Caller("bob", "default", "unknown", "token")):
+            assert (await under_way(t.leader, [of_order]))[of_order].expected_end is None
 
 
 @virtual

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.coordinator.leader.rights import workflow_of
 from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.budgets import BudgetKey
 from node.coordinator.state.state import Execution, Gate
+from node.rights.permissions import Permission
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -20,7 +22,8 @@ expected_of_budgets_max: Final = 30
 
 
 class UnderWay(Struct, array_like=True, frozen=True):
-    """`expected_end`: of the one that is expected to end last; None unless each has one."""
+    """`expected_end`: of the one that is expected to end last; None unless each has one, and the caller may read
+    each."""
 
     executions: int
     expected_end: tuple[float, float] | None
@@ -45,6 +48,10 @@ async def under_way(leader: Coordinator, keys: Collection[BudgetKey]) -> dict[Bu
 
 
 async def _last_end(leader: Coordinator, executions: list[Execution]) -> tuple[float, float] | None:
+    if not all(
+        leader.rights.may(Permission.READ, workflow_of(id)) for id in {x.workflow_id for x in executions}
+    ):
+        return None
     ends = []
     for x in executions:  # all of them, so that the times of all are fetched
         if leader.state.executions.get(x.id) is x:

@@ -31,6 +31,9 @@ FRESH_S: Final = 60.0
 """Older times are fetched anew when they are asked for; those of few executions sooner."""
 FEW: Final = 200
 FEW_FRESH_S: Final = 5.0
+_NEWS: Final = 20
+_LITTLE_NEWS_S: Final = 900.0
+"""Fewer new executions than one for every `_NEWS` that have told the times are worth a query only after so long."""
 _AT_ONCE: Final = 4
 _REST: Final = 1.0
 """After a query, for each second that it took; and its answer stays fresh for at least `_DEAR` times as long."""
@@ -133,7 +136,7 @@ class Expecting(Part):
             old_at = now + (FEW_FRESH_S if is_few else max(FRESH_S, took_s * _DEAR))
             is_whole = answered is not None and _is_whole(answered, began)
             size = len(msgspec.msgpack.encode(usual))
-            times.put(subject, Kept(usual, size, old_at, used, use, not is_whole))
+            times.put(subject, Kept(usual, size, old_at, used, use, not is_whole, began))
         if answered is not None:
             self._problem = ""
         return took_s
@@ -156,7 +159,7 @@ class Expecting(Part):
             return None
         used = used_by(state.usage.rows, subject, now)
         use = use if before is None else max(use, before.use)
-        if before is not None and (before.mark, before.use, before.is_partial) == (used, use, False):
+        if before is not None and before.use == use and not _has_news(before, used, now):
             times.put(subject, msgspec.structs.replace(before, old_at=now + FEW_FRESH_S))
             return None
         since = None
@@ -175,6 +178,18 @@ class Expecting(Part):
             about = {"event": "optimizing.times_unknown", "error": problem}
             log.warning("usual times cannot be read; expected ends may be missing or old", extra=about)
         self._problem = problem
+
+
+def _has_news(before: Kept, used: Used, now: float) -> bool:
+    """Enough to ask the tables again, whose process would else never rest beside a client that polls."""
+    then = before.mark
+    if before.is_partial or not isinstance(then, Used):
+        return True
+    if used == then:
+        return False
+    attempts_each = used.attempts / max(used.executions, 1) or 1.0
+    new = max(abs(used.executions - then.executions), abs(used.attempts - then.attempts) / attempts_each)
+    return new >= before.usual.executions // _NEWS or now - before.at >= _LITTLE_NEWS_S
 
 
 def _since_for_types(rows: Mapping[UsageKey, UsageRow], tenant: str, now: float) -> float | None:
