@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import random
 import statistics
@@ -9,6 +10,7 @@ import statistics
 import pytest
 
 from node.features.optimizing.paper import comparing, stations
+from node.features.optimizing.paper import flow as paper_flow
 from node.features.optimizing.paper.outcome import Node
 from tests.features.optimizing.paper_rig import (
     WAY_S,
@@ -334,3 +336,16 @@ def test_a_change_that_makes_attempts_without_end_is_given_up(monkeypatch):
     with on_paper(calls(a=1.0), flow(step("a"))) as what_if:
         outcome = what_if(definition=flow(step("a", policy={"timeout_s": 0.1, **tries(10**6)})))
     assert (outcome.verdict, "limit: replayed_attempts_max" in outcome.text) == ("unknown", True)
+
+
+def test_steps_that_run_in_one_task_count_against_a_bound_of_their_own(monkeypatch):
+    history = History()
+    for at in range(20):
+        history.add(("work", 0.1, held(0.1)), at=float(at))
+    ids = ["work", *(f"e{number}" for number in range(30))]
+    long = flow(task("work"), *map(computes, ids[1:]), edges=list(itertools.pairwise(ids)))
+    monkeypatch.setattr(paper_flow, "replayed_steps_max", 1000)
+    with on_paper(history, flow(task("work"))) as what_if:
+        assert what_if().verdict == "answered"
+        outcome = what_if(definition=long)
+    assert (outcome.verdict, "replayed_steps_max" in outcome.text) == ("unknown", True)

@@ -325,6 +325,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         paper.replayed_attempts_max,
         "of these; fewer at a higher rate, or above 10 workers",
     ),
+    ("replayed_steps_max", paper.replayed_steps_max, "and edges that one replay comes by, skipped ones too"),
     (
         "attempts_beside_max",
         paper.attempts_beside_max,

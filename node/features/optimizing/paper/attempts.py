@@ -52,6 +52,11 @@ class Attempts:
         self._chance = random.Random(1)  # noqa: S311
         self._is_same = course.sources == recorded.sources
         self._altered = {step for step in course.steps if self._is_altered(step)}
+        self._ports: dict[str, dict[str, list[str]]] = {}
+        for (step, port), behind in course.behind.items():
+            if port and port != ERROR_PORT:
+                self._ports.setdefault(step, {})[port] = behind
+        self._last_taken: dict[tuple[str, str], tuple[object, bool]] = {}
         self.without_times: Final[set[str]] = set()
         """Steps that were reached, and have never run."""
         self.never_again: Final[set[str]] = set()
@@ -129,6 +134,13 @@ class Attempts:
         return not course.sources[step]
 
     def _is_taken(self, walk: Walk, step: str, port: str, path: Path, result: Source) -> bool:
+        """Each of the steps behind a port asks, and the answer looks at all of them."""
+        of, last = (id(walk.record), path, id(result[0]), result[1]), self._last_taken.get((step, port))
+        if last is None or last[0] != of:
+            last = self._last_taken[step, port] = of, self._has_taken(walk, step, port, path, result)
+        return last[1]
+
+    def _has_taken(self, walk: Walk, step: str, port: str, path: Path, result: Source) -> bool:
         """A recorded step has taken a port if all behind that have run. One that never ran leads where the recording
         goes on, or else through its first port."""
         if self._course.leg_of[step].loop and self._course.leg_of[step].steps[0] == step:
@@ -136,8 +148,7 @@ class Attempts:
         if step in self._recording.visits:
             behind = self._recorded.behind.get((step, port), ())
             return bool(behind) and all((each, result[1]) in result[0].visits for each in behind)
-        ports = {at: steps for (source, at), steps in self._course.behind.items() if source == step and at}
-        ports.pop(ERROR_PORT, None)
+        ports = self._ports[step]
         going_on = (
             at for at, steps in ports.items() if any((each, path) in walk.record.visits for each in steps)
         )

@@ -30,7 +30,7 @@ _HEDGES_SAVED_MAX: Final = 10.0
 
 
 class TooMuch(Exception):
-    """A replay has more tasks than it may."""
+    """A replay has more than it may. Its text says of what."""
 
 
 class Callee:
@@ -173,7 +173,7 @@ class Cluster:
         """One more task, or attempt without one. Raises TooMuch."""
         self._tasks += 1
         if self._tasks > self._tasks_max:
-            raise TooMuch
+            raise TooMuch(f"{self._tasks_max:,} tasks (limit: replayed_attempts_max)")
 
     def ready(self, execution: Execution, program: Program, segment: int) -> Ready:
         """Of an attempt with a key of its own. Raises TooMuch."""

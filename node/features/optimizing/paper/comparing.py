@@ -210,9 +210,8 @@ class Paper:
         flow = Flow(recording, self._recorded, course, others, attempts, callees, stations)
         try:
             runs = flow.replay([(at, recording.records[which]) for at, which in arrivals])
-        except TooMuch:
-            why = f"that is more than {tasks_max:,} tasks (limit: replayed_attempts_max); ask about a shorter time"
-            raise _NoAnswer("unknown", why) from None
+        except TooMuch as what:
+            raise _NoAnswer("unknown", f"that is more than {what}; ask about a shorter time") from None
         if any(math.isinf(run.ended) for run in runs):
             ours = [task.ready for task in others.cluster.untaken if task.ready.execution.number >= 0]
             steps = named({each.program.last_steps[each.attempt.segment] for each in ours})

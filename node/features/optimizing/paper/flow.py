@@ -7,10 +7,11 @@ from typing import Final
 
 from node.coordinator.state.program import Program
 from node.features.optimizing.paper.attempts import Attempts
-from node.features.optimizing.paper.cluster import Callee, Task
+from node.features.optimizing.paper.cluster import Callee, Task, TooMuch
 from node.features.optimizing.paper.course import Course, Leg
 from node.features.optimizing.paper.limits import Limiter, Ticket
 from node.features.optimizing.paper.others import Others
+from node.features.optimizing.paper.outcome import replayed_steps_max
 from node.features.optimizing.paper.recording import Record, Recording, Try
 from node.features.optimizing.paper.runs import Job, Run, Scope
 from node.features.optimizing.paper.stations import Stations
@@ -41,6 +42,8 @@ class Flow:
         self._cluster = others.cluster
         self._program = Program(course.control)  # it learns what tasks cost
         self._limiter = Limiter(self._cluster)
+        self._steps_left = replayed_steps_max
+        self._sizes = [sum(1 + len(course.sources[step]) for step in leg.steps) for leg in course.legs]
         self._at_once = {
             leg.index: leg.at_once or recording.at_once(leg.steps[0]) for leg in course.legs if leg.loop
         }
@@ -99,6 +102,7 @@ class Flow:
     def _open(self, scope: Scope, segments: list[int]) -> None:
         """All that these wait for is resolved. The list grows by what follows those that are skipped."""
         for segment in segments:
+            self._come_by(self._sizes[segment])
             leg = self._course.legs[segment]
             steps = self._attempts.steps_of(scope.run, leg, scope.path, scope.results)
             if steps or self._program.level == 1:
@@ -110,6 +114,11 @@ class Flow:
                 segments += self._resolve(scope, segment)
         if not scope.left:
             self._close(scope, has_failed=False)
+
+    def _come_by(self, steps: int) -> None:
+        self._steps_left -= steps
+        if self._steps_left < 0:
+            raise TooMuch(f"{replayed_steps_max:,} steps and edges (limit: replayed_steps_max)")
 
     def _resolve(self, scope: Scope, segment: int) -> list[int]:
         scope.left -= 1
@@ -161,6 +170,7 @@ class Flow:
         run, ran_s, way_s, held_s = scope.run, 0.0, -1.0, 0.0
         job.step, job.head = leg.steps[-1], _NOTHING
         made = _NOTHING
+        self._come_by(len(job.steps))
         for at, (step, source) in enumerate(job.steps):
             job.step, made = step, self._attempts.next(run, step, scope.path, source)
             while made.code == _REFUSED.code and not made.ran_s and step in self._were_limited:

@@ -18,6 +18,8 @@ replayed_executions_max: Final = 10_000
 """Of more, the last ones are replayed."""
 replayed_attempts_max: Final = 50_000
 """Of these executions, those that a higher rate adds included."""
+replayed_steps_max: Final = 2_000_000
+"""Steps and edges that one replay comes by, also those that are skipped or run in one task with others."""
 attempts_beside_max: Final = 10_000
 """Of the other work meanwhile."""
 paper_workers_max: Final = 200
