@@ -9,11 +9,13 @@ TIMED_OUT = {"status": "failed", "error_code": "timeout"}
 READS = {"effect": "read"}
 
 
-def calls(count=300, *, every=50, hung=(30.0, HUNG), name="quote", history=None, seed=1, **more):
+def calls(
+    count=300, *, every=50, hung=(30.0, HUNG), good=(0.1, 0.3), name="quote", history=None, seed=1, **more
+):
     history, chance = history or History(), random.Random(seed)
     for number in range(count):
         is_hung = every and number % every == 7
-        history.add((name, *hung) if is_hung else (name, chance.uniform(0.1, 0.3)), **more)
+        history.add((name, *hung) if is_hung else (name, chance.uniform(*good)), **more)
     return history
 
 
@@ -35,6 +37,14 @@ def test_nothing_is_said_without_hangs_with_few_attempts_or_where_some_complete_
     slow.add(("quote", 12.0))
     for history in (calls(every=0), calls(45, every=10), calls(every=150), slow):
         assert history.found("timeouts", flow(step("quote"))) == []
+
+
+def test_the_slow_first_call_of_a_runner_does_not_hide_the_hangs_and_a_person_decides():
+    history = calls(hung=(10.0, TIMED_OUT), good=(0.01, 0.04))
+    history.add(("quote", 1.7))
+    [found] = history.found("timeouts", flow(step("quote", policy={"timeout_s": 10})))
+    assert (found.title, found.promise.text) == ("quote: timeout 10s -> 4s", "-6 s for 2 %")
+    assert "the timeout is close to them" in found.needs_person
 
 
 def test_a_step_without_a_timeout_gets_one_though_its_runner_was_ended_without_a_word():

@@ -130,7 +130,7 @@ def _found(look: Look, graph: Graph, step: Placed, asked: Asked, edits: list[Edi
     share = seen["would_gain"] / seen["executions"]
     spared = [math.floor(100 * (1 - left)) for left in (most, fewest)]
     text = f"-{spared[0]} to -{spared[1]} % calls, about -{figure(_saved_s(seen))} s"
-    held = memory_text(max(seen["values_at_once"] * seen["largest_bytes"], 1))
+    held = memory_text(max(seen["values_at_once"] * seen["largest_bytes"], 1024))
     writes = [id for id, each in graph.steps.items() if each.effect == "write"]
     unseen = ["the function depends on nothing but its input and data"] if step.python else []
     return look.found(

@@ -20,6 +20,8 @@ _SHORTEST_S: Final = 1.0
 """One lost packet costs about as much."""
 _MARGINS: Final = ((1000, 1.9), (200, 3.0), (0, 4.0))
 """From so many completed attempts on, the timeout is so many times the longest."""
+_APART: Final = 10
+"""So many times the p95: as the first call of a runner, which loads what the step needs."""
 _GAIN_MIN: Final = 0.05
 
 
@@ -40,8 +42,9 @@ def _shorter(look: Look, step: Placed, bound: Bound) -> Found | None:
         return work_of(each), each.id != step.id or (other is not None and other.seconds >= bound.seconds)
 
     where = look.attempts(look.versions_of(step.id, by=with_as_much_time))
-    new_s = _limit_s(look, step, where)
-    if new_s is None or new_s > bound.seconds / 2:
+    limits = _limits_s(look, step, where)
+    new_s = next((each for each in limits if each <= bound.seconds / 2), None)
+    if new_s is None:
         return None
     ran = _ran(bound)
     # one that was cut off just behind the limit might have been about to complete
@@ -73,6 +76,7 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
     )
     differs = _could_differ(step, seen, new_s)
     is_few = seen["completed"] < _COMPLETED_FOR_AUTO
+    is_close = new_s < limits[0]
     old = "none" if bound.where == "node" else written(bound.seconds)
     text = (
         f"{seen['attempts']:,} attempts, none completed after {figure(seen['longest_completed_s'])} s; "
@@ -86,7 +90,9 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
         saved.promise("mean_s", step.id, less(low, high, "s")),
         asked.evidence(text, seen["hung"]),
         steps=tuple(dict.fromkeys([step.id, *(edit.step for edit in _edits(look, step, bound, new_s))])),
-        doubt=next(iter(differs), "") or "few attempts have been seen" * is_few,
+        doubt=next(iter(differs), "")
+        or "few attempts have been seen" * is_few
+        or "a few attempts took far longer than the others, and the timeout is close to them" * is_close,
         assumes=(
             f"what has not completed after {written(new_s)} never will (under {longer} outlast the longest seen)",
             "inputs and the service stay as they were",
@@ -95,21 +101,23 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
     )
 
 
-def _limit_s(look: Look, step: Placed, where: str) -> float | None:
-    """None: too few have completed. Of summed loops only those that were tried again have rows."""
+def _limits_s(look: Look, step: Placed, where: str) -> list[float]:
+    """The safest first; none if too few have completed. Of summed loops only those that were tried again have rows."""
     found = look.tables.rows(
-        "SELECT step, count(*) FILTER (NOT coalesce(in_summed_loop, false)), max(ran_s), quantile_disc(ran_s, 0.99) "  # noqa: S608
+        "SELECT step, count(*) FILTER (NOT coalesce(in_summed_loop, false)), max(ran_s), "  # noqa: S608
+        "quantile_disc(ran_s, 0.99), quantile_disc(ran_s, 0.95) "
         f"FROM steps WHERE {where} AND step IN ({listed(step.together)}) AND status = 'completed' GROUP BY step"
     )
     count = next((row[1] for row in found if row[0] == step.id), 0)
     if count < _COMPLETED_MIN:
-        return None
-    longest, p99 = (sum(row[at] for row in found) for at in (2, 3))
+        return []
+    longest, p99, p95 = (sum(row[at] for row in found) for at in (2, 3, 4))
     margin = next(times for least, times in _MARGINS if count >= least)
     of_tail = min(
         longest / max(p99, 1e-3), _MARGINS[-1][1]
     )  # where the longest stands alone, more may follow
-    return round_up(max(longest * max(margin, of_tail), _SHORTEST_S))
+    margins = [max(margin, of_tail), *[_MARGINS[0][1]] * (longest >= _APART * p95)]
+    return [round_up(max(longest * each, _SHORTEST_S)) for each in margins]
 
 
 def _ran(bound: Bound) -> str:
