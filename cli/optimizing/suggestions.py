@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 import sys
-from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import click
@@ -21,15 +19,11 @@ from cli.optimizing.asking import NUMBER, asked, typed, workflow_argument
 from cli.optimizing.patch_files import patch_for, print_patch
 from cli.options import json_option, node_option, workflow_files
 from cli.output import age_text, note, one_line, print_json, shown, tell
-from cli.questions import ask
 from cli.workflow_git import change_lines, print_lines
 from cli.workflow_git_files import as_received
 from thaiyyal.analytics import Answer
-from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
+from thaiyyal.client import ApiError, Client
 from workflow.versions.difference import difference
-
-_BEHIND: Final = timedelta(seconds=5)
-_ONCE: Final = RetrySettings(attempts_max=1)
 
 
 @click.command("list")
@@ -46,7 +40,7 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
 
     async def question(client: Client) -> Answer:
         found = await client.optimizing.suggestions(workflow)
-        is_empty = not found["suggestions"]  # what has just ended makes nothing stale yet
+        is_empty = not found["suggestions"]  # only attempts on workers make a look stale
         if found["missing"] or not (look or found["is_stale"] or is_empty):
             return found
         if sys.stderr.isatty():
@@ -66,8 +60,6 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
         raise exits.Stop(one_line(found["missing"]), exits.REFUSED)
     if not as_json:
         _print_all(found)
-        if not found["suggestions"]:
-            _tell_if_behind(addresses)
     for problem in found["problems"]:
         note(one_line(problem))
 
@@ -98,21 +90,14 @@ def _print_all(found: Answer) -> None:
         note(f"look at one: {typed('show', id, found['suggestions'][0]['number'])}")
 
 
-def _tell_if_behind(addresses: list[str]) -> None:
-    """On a busy node the tables lack what has just ended."""
-    with suppress(ClientError):  # it is only a hint
-        until = ask(addresses, lambda client: client.analytics.sql("SELECT 1"), retry=_ONCE).complete_until
-        if datetime.now(UTC) - datetime.fromisoformat(until) > _BEHIND:
-            note(
-                f"the tables of analytics are behind: what has ended since {age_text(until)} does not count yet"
-            )
-
-
 def _tell_why_none(found: Answer) -> None:
     name, count = f"{found['id']}@{found['version']}", found["executions"]
     has = f"{counted(count, 'execution')} in the last 14 days"
     if found["problems"]:
         note(f"the look at {name} is incomplete: there may be something to suggest")
+    elif found["is_stale"]:
+        note(f"nothing to suggest yet for {name}, by {counted(count, 'execution')}")
+        note("the newest do not count yet: ask again in a minute")
     elif not count:
         note(f"nothing to suggest yet: no execution of {name} has ended in the last 14 days")
         if not found["outcomes"]:

@@ -47,7 +47,7 @@ log: Final = logging.getLogger(__name__)
 LOOK_S: Final = 3600.0
 EXECUTIONS_MIN: Final = 20
 """A workflow that has had fewer is not looked at by itself."""
-_ENDS_WITHIN_S: Final = 60.0  # as a rule, of an execution after its last attempt
+_BEHIND_S: Final = 1.0  # tables that lack more have not shown a look all that the sums count
 
 
 class NoProcessor(Exception):
@@ -145,7 +145,7 @@ class Look:
             f"some executions are missing: {WHY_MISSING.get(gap.why, gap.why)}"
             for gap in traffic.freshness.gaps
         )
-        if until < now - _ENDS_WITHIN_S:
+        if until < now - _BEHIND_S:
             used = (0, 0)  # the next look has more to see
         if traffic.value.executions:
             asked = FindSuggestions(

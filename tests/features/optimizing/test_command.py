@@ -93,6 +93,12 @@ async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig,
         assert ("is incomplete" in err, says in err, "nothing to suggest" in err) == (True, True, False)
 
 
+async def test_tables_that_are_behind_are_not_taken_for_a_workflow_without_faults(rig, typed):
+    await rig.run(1)
+    rig.tables.behind_s = 10.0
+    assert "the newest do not count yet" in (await typed(rig.node, "order"))[2]
+
+
 async def test_without_analytics_it_says_what_is_missing(tmp_path, typed):
     async with deciding(tmp_path) as node, node.client("art", "authors") as art:
         await art.register_workflow(order(), workflow_id="order")

@@ -80,6 +80,12 @@ async def test_who_asks_gets_a_look_at_once_and_reading_asks_no_tables(rig):
     assert (await rig.calls.suggestions("order"))["is_stale"]
 
 
+async def test_a_look_at_tables_that_are_some_seconds_behind_stays_stale(rig):
+    await rig.run(1)
+    for rig.tables.behind_s, is_stale in ((10.0, True), (0.0, False)):
+        assert (await rig.calls.look("order"))["is_stale"] is is_stale
+
+
 async def test_faults_of_rules_are_counted_and_logged_and_spare_the_other_rules(rig, monkeypatch, caplog):
     def answer(inquiry, tables):
         if inquiry.kind == "retries":
