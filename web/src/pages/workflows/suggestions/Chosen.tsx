@@ -61,7 +61,12 @@ export function Chosen({ one, of: { id, version, kinds }, hindrance, onAsk }: Ch
         <Each name="Assumes" texts={one.assumes} />
         <Said name="Auto">
           {one.needs_person ? (
-            <>leaves it out: {coded(one.needs_person)}</>
+            <>
+              leaves it out:{" "}
+              {one.could_differ.includes(one.needs_person)
+                ? "for what could differ"
+                : coded(one.needs_person)}
+            </>
           ) : (
             "may try it: it changes no result"
           )}

@@ -38,8 +38,8 @@ export default function Suggestions({ id, asked: { data, error, reload }, known 
   )
 }
 
-/** Has the rules look: by itself once for each version, if they could find something else than what is stored. */
-function useLook({ id, version, is_stale }: Suggested, reload: () => void) {
+/** Has the rules look: by itself once for each version, if what is stored is stale or empty, as the command does. */
+function useLook({ id, version, is_stale, suggestions }: Suggested, reload: () => void) {
   const [isLooking, setLooking] = useState(false)
   const [problem, setProblem] = useState<Problem>()
   const look = () => {
@@ -51,7 +51,7 @@ function useLook({ id, version, is_stale }: Suggested, reload: () => void) {
       .finally(() => setLooking(false))
   }
   useEffect(() => {
-    if (is_stale) look()
+    if (is_stale || !suggestions.length) look()
   }, [version])
   return { look, isLooking, problem }
 }

@@ -42,5 +42,6 @@ test("too few executions are not taken for a sound workflow", () => {
   )
   expect(whyNone({ ...of, executions: 20 })[0]).toBe("Nothing to suggest")
   expect(whyNone({ ...of, executions: 20, problems: ["cut short"] })[0]).toBe("The look is incomplete")
+  expect(whyNone({ ...of, executions: 20, is_stale: true })[1]).toContain("do not count yet")
   expect(whyNone({ ...of, executions: 0, looked_at: null })[1]).toContain("have not looked")
 })

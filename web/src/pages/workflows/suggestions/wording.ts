@@ -41,6 +41,8 @@ export function whyNone(of: Suggested): [title: string, text: string] {
   const { version, executions, executions_min: least } = of
   if (!of.looked_at) return ["Nothing to suggest yet", `The rules have not looked at version ${version}.`]
   if (of.problems.length) return ["The look is incomplete", "There may be something to suggest."]
+  if (of.is_stale)
+    return ["Nothing to suggest yet", "The newest executions do not count yet: look again in a minute."]
   const has = `${executions ? several(executions, "execution") : "no executions"} in the last 14 days`
   if (executions < least)
     return [
