@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import math
 import random
 import statistics
@@ -23,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 import uvloop
 
+from benchmarks.load_client import ask, get
 from benchmarks.node_under_test import running_nodes
 from benchmarks.report import machine, print_table
 from node.features.optimizing.paper.outcome import OFF_MAX
@@ -66,7 +68,7 @@ WORKFLOWS: Final[dict[str, dict[str, Any]]] = {
         ],
     },
     "beside": _chain(_sleeps("work", "inputs.s")),
-    "many": _chain(*[_sleeps(f"step{number}", "0") for number in range(5)]),
+    "many": _chain(*[_sleeps(f"step{number}", "0") for number in range(4)]),
 }
 
 
@@ -129,6 +131,9 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, Ran]:
         running_nodes(nodes=1, workers=nodes - 1, data_parent=None, slots=str(slots)) as node,
         Client(f"http://{node.host}:{node.port}") as client,
     ):
+        async with asyncio.timeout(60):
+            while json.loads((await ask(node.host, node.port, get("/v1/cluster")))[1])["members_up"] < nodes:
+                await asyncio.sleep(0.1)
         for name, workflow in WORKFLOWS.items():
             await client.register_workflow(workflow, workflow_id=name)
         for name in ("steady", "bursts", "loops"):  # without its id, until every runner has its plan
@@ -156,7 +161,7 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, Ran]:
 
 
 async def _time_of_many(executions: int) -> tuple[float, dict[str, Any]]:
-    """Of five steps each, one after the other, and as many at once as never wait long."""
+    """Of four steps each: with 10,000 as many attempts as are ever replayed."""
     async with (
         running_nodes(nodes=1, data_parent=None, slots="2") as node,
         Client(f"http://{node.host}:{node.port}") as client,

@@ -279,7 +279,10 @@ class Cluster:
 
     def _begin(self, running: _Running) -> None:
         running.began, callee = self.now, running.task.callee
-        if callee is None or callee.curve is None:
+        if callee is None or callee.curve is None or callee.curve.has_queue:
+            if callee is not None and callee.curve is not None:
+                callee.open += 1
+                running.ran_s *= callee.curve(callee.open)
             self.at(self.now + running.ran_s + _TURN_S * (running.runner is not None), self._end, running)
             return
         self._go_on(callee, 1)

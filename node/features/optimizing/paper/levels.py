@@ -29,6 +29,11 @@ class Levels:
         """The most."""
         return max(self._levels, default=0)
 
+    def at(self, moment: float) -> int:
+        """With those that begin then."""
+        at = bisect_right(self._times, moment) - 1
+        return self._levels[at] if at >= 0 else 0
+
     def mean(self, since: float, until: float) -> float:
         """0 for no time."""
         return (self._sum(until) - self._sum(since)) / (until - since) if until > since else 0.0

@@ -20,6 +20,8 @@ _MORE: Final = 1.25
 _CALLS_MIN: Final = 20
 """At a number of calls at once, for it to count as seen."""
 _CALL_S_MIN: Final = 0.001
+_BETTER: Final = 0.7
+"""A service has a queue if that leaves at most this part of the scatter of its times that sharing leaves."""
 _BUSIEST_MAX: Final = 20_000
 
 Call = tuple[float, float, int]
@@ -27,9 +29,14 @@ Call = tuple[float, float, int]
 
 
 class Curve:
-    """How much longer calls take with so many at once. Beyond the last point the service does no more than there."""
+    """How much longer calls take with so many at once. Beyond the last point the service does no more than there.
 
-    def __init__(self, points: Sequence[tuple[float, float]]) -> None:
+    Calls share a service, and each goes on more slowly while there are more. `has_queue`: instead, those that a call
+    meets at its beginning decide its time, and later ones wait behind it.
+    """
+
+    def __init__(self, points: Sequence[tuple[float, float]], *, has_queue: bool) -> None:
+        self.has_queue: Final = has_queue
         self._levels = [level for level, _ in points]
         self._factors = [factor for _, factor in points]
 
@@ -54,11 +61,15 @@ class Service:
         timed = [(load, made.ran_s) for load, made in zip(loads, tries, strict=True) if not made.code]
         self.at_once: Final = _seen(loads)
         self.usual_s: Final = statistics.median(ran_s for _, ran_s in timed)
-        self.curve: Final = _curve_of(timed)
+        met = [float(max(levels.at(made.span[0]), 1)) for made in tries]
+        queued = [(load, made.ran_s) for load, made in zip(met, tries, strict=True) if not made.code]
+        shares, queues = _curve_of(timed, has_queue=False), _curve_of(queued, has_queue=True)
+        has_queue = queues is not None and _scatter(queued, queues) < _BETTER * _scatter(timed, shares) - 1e-4
+        self.curve: Final = queues if has_queue else shares
         ends = sorted(made.end for made in tries)
         self._calls = max(_in_windows(ends))
         self._window_s = min(WINDOW_S, max(ends[-1] - min(made.span[0] for made in tries), 1.0))
-        for load, made in zip(loads, tries, strict=True) if self.curve is not None else ():
+        for load, made in zip(met if has_queue else loads, tries, strict=True):
             made.slowed = self.curve(load) if self.curve is not None else 1.0
 
     def why_too_often(self, calls: Sequence[Call], history: History, beyond: float) -> str:
@@ -172,7 +183,14 @@ def _number(value: float) -> str:
     return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
 
 
-def _curve_of(timed: Sequence[tuple[float, float]]) -> Curve | None:
+def _scatter(timed: Sequence[tuple[float, float]], curve: Curve | None) -> float:
+    """The variance of the logarithms of times that the curve does not explain."""
+    logs = [math.log(max(ran_s, 1e-6) / (1.0 if curve is None else curve(load))) for load, ran_s in timed]
+    mean = sum(logs) / len(logs)
+    return sum((each - mean) ** 2 for each in logs) / len(logs)
+
+
+def _curve_of(timed: Sequence[tuple[float, float]], *, has_queue: bool) -> Curve | None:
     """Classes of load whose times do not rise are pooled with their neighbours."""
     classes: dict[int, list[tuple[float, float]]] = {}
     for load, ran_s in timed:
@@ -195,4 +213,5 @@ def _curve_of(timed: Sequence[tuple[float, float]]) -> Curve | None:
     error = math.sqrt(max(squares, 0.0) / len(timed) * (1 / pools[0][0] + 1 / pools[-1][0]))
     if pools[-1][1] / pools[-1][0] - least < max(math.log(_MORE), 4 * error):
         return None
-    return Curve([(load, math.exp(logs / count - least)) for count, logs, *ends in pools for load in ends])
+    points = [(load, math.exp(logs / count - least)) for count, logs, *ends in pools for load in ends]
+    return Curve(points, has_queue=has_queue)

@@ -16,7 +16,7 @@ EXECUTIONS_MIN: Final = 20
 
 replayed_executions_max: Final = 10_000
 """Of more, the last ones are replayed."""
-replayed_attempts_max: Final = 50_000
+replayed_attempts_max: Final = 40_000
 """Of these executions, those that a higher rate adds included."""
 replayed_steps_max: Final = 2_000_000
 """Steps and edges that one replay comes by, also those that are skipped or run in one task with others."""
