@@ -296,6 +296,20 @@ def test_times_that_grow_with_the_calls_at_once_are_followed_up_and_down():
         assert what_if(definition=loop(20), beyond=2.5).verdict == "beyond_load"
 
 
+def test_behind_a_queue_a_call_goes_by_those_that_it_met_at_its_beginning():
+    """The service bears four at once. The last of a burst takes longest, and is nearly alone by its end."""
+    history = History()
+    for number in range(40):
+        items = (2, 4, 8, 16, 16)[number % 5]
+        each = {"after": 0.0, "items": items, "queued_s": 2 * WAY_S, "node": "n1"}
+        times = [0.1 * max((at + 1) / 4, 1) ** 2 for at in range(items)]
+        calls = [("call", s, awaited(s, after=at * 0.001, loop_path=(at,))) for at, s in enumerate(times)]
+        whole = history.add(("each", 0.0, each), *calls)
+        history.rows.steps[-items - 1].ended_at = whole.ended_at
+    with on_paper(history, loop(16)) as what_if:
+        assert likely(what_if(definition=loop(4))) == pytest.approx(4 * (0.1 + WAY_S), rel=0.15)
+
+
 def test_no_answer_beyond_the_calls_a_second_that_were_ever_seen():
     history = calls(600, 1 / 40, a=0.05)
     with on_paper(history, flow(step("a"))) as what_if:

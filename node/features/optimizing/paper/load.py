@@ -58,18 +58,20 @@ class Service:
         self.step: Final = step
         levels = Levels(made.span for made in tries)
         loads = [max(levels.mean(*made.span), 1.0) for made in tries]
-        timed = [(load, made.ran_s) for load, made in zip(loads, tries, strict=True) if not made.code]
+        timed = _timed(loads, tries)
         self.at_once: Final = _seen(loads)
         self.usual_s: Final = statistics.median(ran_s for _, ran_s in timed)
         met = [float(max(levels.at(made.span[0]), 1)) for made in tries]
-        queued = [(load, made.ran_s) for load, made in zip(met, tries, strict=True) if not made.code]
-        shares, queues = _curve_of(timed, has_queue=False), _curve_of(queued, has_queue=True)
-        has_queue = queues is not None and _scatter(queued, queues) < _BETTER * _scatter(timed, shares) - 1e-4
-        self.curve: Final = queues if has_queue else shares
+        queued = _timed(met, tries)
+        curve, queues = _curve_of(timed, has_queue=False), _curve_of(queued, has_queue=True)
+        if queues is not None and _scatter(queued, queues) < _BETTER * _scatter(timed, curve) - 1e-4:
+            loads = _in_line(met, tries)
+            curve = _curve_of(_timed(loads, tries), has_queue=True) or queues
+        self.curve: Final = curve
         ends = sorted(made.end for made in tries)
         self._calls = max(_in_windows(ends))
         self._window_s = min(WINDOW_S, max(ends[-1] - min(made.span[0] for made in tries), 1.0))
-        for load, made in zip(met if has_queue else loads, tries, strict=True):
+        for load, made in zip(loads, tries, strict=True):
             made.slowed = self.curve(load) if self.curve is not None else 1.0
 
     def why_too_often(self, calls: Sequence[Call], history: History, beyond: float) -> str:
@@ -181,6 +183,26 @@ def _in_windows(ends: list[float]) -> list[int]:
 
 def _number(value: float) -> str:
     return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
+
+
+def _timed(loads: Sequence[float], tries: Sequence[Try]) -> list[tuple[float, float]]:
+    return [(load, made.ran_s) for load, made in zip(loads, tries, strict=True) if not made.code]
+
+
+def _in_line(met: Sequence[float], tries: Sequence[Try]) -> list[float]:
+    """The tables do not know in which order the calls of a burst reached the service: the longest came last."""
+    within_s = sorted(made.ran_s for made in tries)[len(tries) // 20] * 0.75
+    bursts: list[list[int]] = []
+    for at in sorted(range(len(tries)), key=lambda at: tries[at].span[0]):
+        if not bursts or tries[at].span[0] - tries[bursts[-1][0]].span[0] > within_s:
+            bursts.append([])
+        bursts[-1].append(at)
+    found = list(met)
+    for burst in bursts:
+        by_time = sorted(burst, key=lambda at: tries[at].ran_s)
+        for at, load in zip(by_time, sorted(met[at] for at in burst), strict=True):
+            found[at] = load
+    return found
 
 
 def _scatter(timed: Sequence[tuple[float, float]], curve: Curve | None) -> float:
