@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Self
 
 from node.api.tables import HasTables
 from node.cluster.background import Around, Part
+from node.errors import Unavailable
 from node.features.optimizing.expecting.part import Expecting
 from node.features.optimizing.office import Office
 from node.features.optimizing.room import has_processor
@@ -19,9 +21,11 @@ class Optimizing(Part):
 
     @classmethod
     def of(cls, node: Around) -> Self:
-        """See Part. Features are made in the order of their names: analytics is there."""
-        leader = node.coordinator
-        office = None if leader is None else Office(leader, node.part(HasTables), has_processor)
+        """See Part. Features are made in the order of their names: analytics is there, if the node has it."""
+        office = None
+        if node.coordinator is not None:
+            with suppress(Unavailable):  # whoever asks for the office is told what is missing
+                office = Office(node.coordinator, node.part(HasTables), has_processor)
         return cls(office, Expecting.of(node))
 
     def __init__(self, office: Office | None, expecting: Expecting) -> None:
