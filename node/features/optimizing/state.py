@@ -223,6 +223,10 @@ class BeginRound(BeginRelease, frozen=True, tag=435):
         BOOKS.of(at.state)[self.workflow] = replace(book, trying=begun)
         return workflow
 
+    def told(self) -> Told:
+        """As any release."""
+        return BeginRelease.told(self)
+
 
 class Vouch(Own, frozen=True, tag=436):
     """The tables let a release leave this step. `proven`: where all starts follow."""
