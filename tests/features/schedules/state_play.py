@@ -325,6 +325,9 @@ class Play:
     def wall(self) -> float:
         return self.machine.now + self.ahead_s
 
+    def expected_end(self, x: Any) -> None:
+        """Without tables nothing is known."""
+
     def ask(self, question: Any) -> Any:
         """As any node asks the leader; None when it is refused."""
         answer: Callable[..., Coroutine[Any, Any, Any]] = question.answer
