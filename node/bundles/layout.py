@@ -24,6 +24,7 @@ from node.bundles.invalid import quoted
 from node.coordinator.run.moves import About
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.state import Execution, Stage
+from node.coordinator.state.usage import encode_usage
 from workflow.codec import CodecError
 from workflow.messages import ControlPlan, Usage
 
@@ -295,12 +296,12 @@ def _hex() -> Form:
     return Form(lambda data: data.hex(), read)
 
 
-def _encoded(kind: Any) -> Form:
+def _encoded(kind: Any, encode: Callable[[Any], bytes] = _encode) -> Form:
     """Bytes that are such a thing, or none."""
     form, decode = form_of(kind), msgspec.msgpack.Decoder(kind).decode
     return Form(
         lambda data: form.write(decode(data)) if data else None,
-        lambda plain: b"" if plain is None else _encode(form.read(plain)),
+        lambda plain: b"" if plain is None else encode(form.read(plain)),
     )
 
 
@@ -344,13 +345,13 @@ HASHES: Final = (
 _SPECIAL: Final[dict[str, Callable[[], Form]]] = {
     **dict.fromkeys((*HASHES, "Body.phases", "Execution.phases"), _hex),
     "Attempt.stage": lambda: _named(Stage),
-    "Attempt.used": lambda: _encoded(Usage),
+    "Attempt.used": lambda: _encoded(Usage, encode_usage),
     "Before.control": lambda: _encoded(ControlPlan),
     "Before.payload": lambda: Form(_same, _same),  # a file of its own
     "Before.record": lambda: _encoded(Execution),
     "Entry.kind": lambda: _named(Kind),
     "Entry.timings": lambda: _encoded(dict[int, tuple[int, int]]),
-    "Entry.usage": lambda: _encoded(Usage),
+    "Entry.usage": lambda: _encoded(Usage, encode_usage),
     "Image.record": lambda: _encoded(Execution),
     "Taken.about": lambda: _named(About),
 }

@@ -28,8 +28,14 @@ NAMES_MAX: Final = 64
 """Kinds of nodes in a row or in a sum, and meters. These three decide inside `apply`: other numbers are other rules."""
 OTHER_METERS: Final = "(others)"
 
-encode_usage: Final = msgspec.msgpack.Encoder().encode
+_encode: Final = msgspec.msgpack.Encoder().encode
 decode_usage: Final = msgspec.msgpack.Decoder(Usage).decode
+
+
+def encode_usage(usage: Usage) -> bytes:
+    """Without a hash, the very bytes of releases that know none: journals are compared with their recordings, and with
+    those of other voters."""
+    return _encode(usage if usage.input_hash else msgspec.structs.astuple(usage)[:-1])
 
 
 class UsageLimits(Struct, array_like=True, frozen=True, kw_only=True):

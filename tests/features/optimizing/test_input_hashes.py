@@ -11,7 +11,7 @@ import duckdb
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.usage import decode_usage
+from node.coordinator.state.usage import decode_usage, encode_usage
 from node.features.analytics.store.shelf import INPUT_HASHES
 from node.identity.master_keys import new_key_text
 from tests.features.analytics.hands import rows, wait_fresh
@@ -166,3 +166,8 @@ def test_a_tenant_whose_values_are_sealed_has_no_hashes(tmp_path):
         assert rows(served, "SELECT status, input_hash FROM steps WHERE step = 'quote'") == [
             ["completed", None]
         ]
+
+
+def test_a_usage_without_a_hash_has_the_bytes_that_earlier_releases_write():
+    assert encode_usage(Usage(1, 2, 3, 4, 5, 6)) == b"\x98\x01\x02\x03\x04\x05\x06\x90\x90"
+    assert decode_usage(encode_usage(Usage(input_hash="ab"))).input_hash == "ab"
