@@ -18,6 +18,7 @@ import click
 from cli import exits
 from cli.addresses import host_and_port, is_loopback, is_wildcard, loopback_towards, place
 from cli.options import duration_s
+from node.sites import Site
 
 CLUSTER_PORT: Final = 7411
 # As gossip carries them; see gossip/meta.py.
@@ -139,10 +140,10 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--role",
-        type=click.Choice(["voter", "worker"]),
+        type=click.Choice(["voter", "worker", "witness"]),
         default="voter",
         show_default=True,
-        help="A voter may hold the log; a worker only runs tasks.",
+        help="A voter may hold the log; a worker only runs tasks; a witness only votes.",
     ),
     click.option(
         "--queues", metavar="A,B", callback=_checked(_queues), help="Run tasks of these queues only."
@@ -204,6 +205,7 @@ def cluster_options(command: Command) -> Command:
 def membership(
     *,
     data_dir: Path,
+    site: Site,
     cluster: tuple[str, int] | None,
     advertise: str | None,
     join: tuple[str, ...],
@@ -231,7 +233,7 @@ def membership(
     own = [path for path in (tls_cert, tls_key, tls_ca) if path is not None]
     if len(own) not in (0, 3) or (own and insecure):
         raise click.UsageError("--tls-cert, --tls-key and --tls-ca go together, and not with --insecure")
-    _check_gossip(role, queues or (), labels, advertise or host, port)
+    _check_gossip(role, queues or (), labels | site.labels(), advertise or host, port)
     return Membership(
         host=host,
         port=port,

@@ -20,6 +20,7 @@ from cli.hints import program
 from cli.identity_options import identity_options, name_settings
 from cli.options import duration_s, proxies_of
 from cli.settings import ConfiguredCommand, config_option, precedence
+from cli.site_options import site_options, site_settings
 from cli.wall_options import wall_options
 from node.interpreter import single_file
 
@@ -225,6 +226,7 @@ class Start(ConfiguredCommand):
         "api_open": "Who may use the API",
         "cluster": "The cluster",
         "certificate_life": "Between nodes",
+        "region": "Regions",
         "slots": "Steps",
         "encrypt_payloads": "What is kept from whom",
         "otlp": "Traces and log",
@@ -270,6 +272,7 @@ class Start(ConfiguredCommand):
 @identity_options
 @audit_options
 @cluster_options
+@site_options
 @click.option(
     "--slots",
     metavar="N|auto",
@@ -447,7 +450,8 @@ def node_settings(
     slots, slots_max = _slots_between(slots, slots_min, slots_max)
     access = access_settings(api[0], others)
     names = name_settings(others)
-    place = membership(data_dir=data_dir, **others)
+    site = site_settings(others)
+    place = membership(data_dir=data_dir, site=site, **others)
     return NodeSettings.from_options(
         data_dir=data_dir,
         drain_s=drain_time,
@@ -473,6 +477,7 @@ def node_settings(
         role=place.role,
         queues=place.queues,
         labels=place.labels,
+        site=site,
         voters=place.voters,
         replace_after_s=place.replace_after_s,
         insecure=place.insecure,

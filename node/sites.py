@@ -26,6 +26,10 @@ class Site(NamedTuple):
         return {name: value for name, value in told.items() if value}
 
 
+NOWHERE: Final = Site()
+"""Of a node without any of these options."""
+
+
 def site_of(labels: Mapping[str, str]) -> Site:
     """Of a member, a worker or a neighbour."""
     return Site(labels.get(REGION, ""), WITNESS in labels, labels.get(HOME, ""))

@@ -140,7 +140,7 @@ async def establish(settings: NodeSettings, *, address: str) -> Identity:
             version=version("thaiyyal-node"),
             slots=settings.slots,
             queues=list(cluster.queues) or None,
-            labels=dict(cluster.labels),
+            labels=cluster.told_labels(),
             level=schema().level,
         ),
         insecure=cluster.insecure,

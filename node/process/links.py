@@ -44,7 +44,7 @@ class Links:
             roles=(cluster.role,),
             slots=settings.slots,
             queues=cluster.queues,
-            labels=dict(cluster.labels),
+            labels=cluster.told_labels(),
         )
         self.keeper = IdentityKeeper(settings.data_dir, identity, tls=not cluster.insecure)
         self.mesh = Mesh(

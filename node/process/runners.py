@@ -84,7 +84,7 @@ class Runners:
                 version=VERSION,
                 slots=settings.slots,
                 queues=list(settings.cluster.queues) or None,
-                labels=dict(settings.cluster.labels),
+                labels=settings.cluster.told_labels(),
                 level=schema().level,
                 means=self._means(NOT_MEASURED),
                 offer=holding.offer,
@@ -101,7 +101,7 @@ class Runners:
         parts.callback(self.payloads.close)
         door.serve("connect", Gate(door, settings.worker).for_request)
         self.pool = WorkerPool(
-            slots=settings.slots,
+            slots=settings.slots or 1,  # a witness's is never started
             settings=replace(
                 settings.worker,
                 payload_dir=str((settings.data_dir / "payloads").resolve()),
@@ -128,7 +128,9 @@ class Runners:
         self.payloads.use(self.pool)
 
     async def start(self) -> None:
-        """Raises WorkerStartFailed."""
+        """Raises WorkerStartFailed. A witness has none."""
+        if self._settings.cluster.site.is_witness:
+            return
         if problem := self._vault.problem():
             log.warning(
                 "this node cannot open what is sealed", extra={"event": "node.key_missing", "reason": problem}

@@ -28,6 +28,7 @@ from node.identity.authority import CERTIFICATE_DAYS
 from node.identity.master_keys import MasterKeys
 from node.identity.own_pki import OwnPki
 from node.process.start_command import StartCommand
+from node.sites import NOWHERE, Site
 from node.telemetry.tracing import TRACE_SAMPLE, TraceSettings
 from node.worker.proxies import NO_PROXIES, Proxies
 from node.worker.running_as import RunnerUser
@@ -53,6 +54,7 @@ class ClusterSettings:
     role: Literal["voter", "worker"] = "voter"  # a voter may hold the log; a worker only runs tasks
     queues: tuple[str, ...] = ()  # of tasks that run here; () is every queue
     labels: Mapping[str, str] = field(default_factory=dict)  # what steps may require of or prefer in a node
+    site: Site = NOWHERE  # its region, whether it is a witness, where it wants the leader
     voters: int = 3  # of the autopilot; give all voters the same
     replace_after_s: float = 300.0  # a voter dead for so long is replaced
     insecure: bool = False  # no TLS between nodes; loopback only
@@ -70,6 +72,12 @@ class ClusterSettings:
             raise ValueError(
                 f"others cannot dial {self.host}: say with `advertise` what name or address they can"
             )
+        if self.site.is_witness and (self.role != "voter" or not self.site.region):
+            raise ValueError("a witness has the role of a voter, and a region")
+
+    def told_labels(self) -> dict[str, str]:
+        """What the others hear: the user's own, and where the node stands."""
+        return {**self.labels, **self.site.labels()}
 
 
 def is_wildcard(host: str) -> bool:
@@ -138,6 +146,7 @@ class NodeSettings:
         role: Literal["voter", "worker"] = "voter",
         queues: tuple[str, ...] = (),
         labels: Mapping[str, str] | None = None,
+        site: Site = NOWHERE,
         voters: int = 3,
         replace_after_s: float = 300.0,
         insecure: bool = False,
@@ -174,7 +183,7 @@ class NodeSettings:
             stop_timeout_s=drain_s + STOP_S,
             master_keys=master_keys,
             encrypt_payloads=encrypt_payloads,
-            slots=slots or slots_auto(),
+            slots=0 if site.is_witness else slots or slots_auto(),
             slots_max=slots_max,
             api=ApiSettings(host=api_host, port=api_port, public_urls=public_urls),
             access=access or AccessSettings(),
@@ -204,6 +213,7 @@ class NodeSettings:
                 role=role,
                 queues=queues,
                 labels=labels or {},
+                site=site,
                 voters=voters,
                 replace_after_s=replace_after_s,
                 insecure=insecure,

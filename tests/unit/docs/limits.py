@@ -167,6 +167,7 @@ KNOBS: Final[Mapping[str, str]] = {
     "cluster.role": "--role",
     "cluster.queues": "--queues",
     "cluster.labels": "--labels",
+    "cluster.site": "--region",
     "cluster.voters": "--voters",
     "cluster.certificate_life_s": "--certificate-life",
     "cluster.own_pki": "--tls-cert",
