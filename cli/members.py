@@ -30,6 +30,7 @@ MEMBER_COLUMNS: Final = (
 )  # fmt: skip
 # What says least on a narrow screen goes first; who it is, its vote, its status and why are always shown.
 MEMBER_DROPS: Final = ("LABELS", "QUEUES", "VERSION", "RTT", "LAG", "RUNNING", "API", "ADDRESS")
+NO_REGION: Final = "no region"
 
 
 def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ...]]:
@@ -68,6 +69,17 @@ def with_means(members: Sequence[Member], here: str, *, at: int) -> tuple[list[s
     return columns, [
         (*row[:at], words[member.has_walls], reserved_text(member), *row[at:]) for member, row in rows
     ]
+
+
+def with_regions(
+    members: Sequence[Member], columns: Sequence[str], rows: Sequence[tuple[Any, ...]], *, at: int
+) -> tuple[list[str], list[tuple[Any, ...]]]:
+    """(columns, rows) with REGION at that place, if a node names one."""
+    if not any(member.region for member in members):
+        return list(columns), list(rows)
+    cells = [one_line(member.region or NO_REGION) + " (witness)" * member.witness for member in members]
+    rows = [(*row[:at], cell, *row[at:]) for cell, row in zip(cells, rows, strict=True)]
+    return [*columns[:at], "REGION", *columns[at:]], rows
 
 
 def walls_lines(members: Sequence[Member]) -> list[str]:

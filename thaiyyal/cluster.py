@@ -97,6 +97,9 @@ class Member:
     offered: Mapping[str, float] | None = None
     reserved: Mapping[str, float] | None = None
     expected_empty: ExpectedTime | None = None  # of one that drains: when its last task ends
+    region: str = ""  # "": it names none
+    witness: bool = False  # it votes, and runs nothing; its `role` is voter
+    home: str = ""  # the region in which it wants the leader
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 VOTE is leader or voter (they hold the log), learner (catches up), standby (may vote, is not needed) or worker.
 WALLS: it can run the Python steps of tenants that have rules about connections.
 RESERVED: what steps with `resources` have there, of what it offers them.
+REGION: only where a node was started with --region.
 """
 
 from __future__ import annotations
@@ -11,7 +12,15 @@ import sys
 
 import click
 
-from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, limits_lines, survival_line, walls_lines, with_means
+from cli.members import (
+    MEMBER_COLUMNS,
+    MEMBER_DROPS,
+    limits_lines,
+    survival_line,
+    walls_lines,
+    with_means,
+    with_regions,
+)
 from cli.options import json_option, node_option
 from cli.output import note, one_line, print_json, print_table
 from cli.questions import ask
@@ -36,7 +45,9 @@ def command(addresses: list[str], as_json: bool) -> None:
     at = (
         MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
     )  # scripts count fields
-    print_table(*with_means(members, cluster.answered_by, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))
+    columns, rows = with_means(members, cluster.answered_by, at=at)
+    at = columns.index("VOTE") if sys.stdout.isatty() else len(columns)
+    print_table(*with_regions(members, columns, rows, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))
     if cluster.leader_id is None:
         note(f"nobody leads: this is what {cluster.answered_by or 'the node'} sees")
     for line in walls_lines(members):

@@ -13,7 +13,7 @@ from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, survival_line
+from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, survival_line, with_regions
 from cli.options import node_option
 from cli.output import live_console, note, out_console, plain_table
 from cli.questions import IMPATIENT
@@ -125,7 +125,8 @@ def picture(before: Reading | None, now: Reading) -> Group:
             )
         )
     rows = member_rows(now.members, cluster.answered_by)
-    table = plain_table(MEMBER_COLUMNS, rows, width=out_console().width, drops=MEMBER_DROPS)
+    columns, rows = with_regions(now.members, MEMBER_COLUMNS, rows, at=MEMBER_COLUMNS.index("VOTE"))
+    table = plain_table(columns, rows, width=out_console().width, drops=MEMBER_DROPS)
     return Group(*lines, Text(""), *_queues(now), table)
 
 

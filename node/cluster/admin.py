@@ -30,7 +30,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     slots: int
     running: int | None  # None: nobody leads, so nobody counts
     queues: list[str] | None  # None: every queue
-    labels: dict[str, str]
+    labels: dict[str, str]  # with the reserved ones (node/sites.py)
     joined_at: float
     lag_entries: int | None = None  # of voters and learners behind the leader
     rtt_ms: float | None = None  # from the leader

@@ -34,7 +34,12 @@ def labels_in(key: NodeTimeKey) -> dict[str, str]:
 
 
 def _key(day: int, labels: Mapping[str, str]) -> NodeTimeKey:
-    return day, _encode_labels(labels).decode()
+    return day, labels_text(labels)
+
+
+def labels_text(labels: Mapping[str, str]) -> str:
+    """As a key has them."""
+    return _encode_labels(labels).decode()
 
 
 class NodeTime:

@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.node_time import NodeTimeKey, labels_in
+from node.coordinator.state.node_time import NodeTimeKey, labels_in, labels_text
 from node.coordinator.state.prices import Chooser, Prices, price_list_of
 from node.coordinator.state.usage import Quantities, UsageKey, UsageRow, kind_of
 from node.features.cost.money import ONE, amount_of, shared_out
+from node.sites import own_labels
 from workflow.resources import CPU, MEMORY, NODES, SLOTS
 
 if TYPE_CHECKING:
@@ -241,7 +242,8 @@ class _Day:
             price = self._chooser.node(labels, self._day)
             if price is None:
                 pool.is_priced = False
-                bill.unpriced_nodes[key[1]] = seconds
+                shown = labels_text(own_labels(labels))
+                bill.unpriced_nodes[shown] = bill.unpriced_nodes.get(shown, 0.0) + seconds
                 continue
             cost = round(Fraction(price.per_hour) * Fraction(seconds) * ONE / HOUR_S)
             bill.nodes_billionths += cost

@@ -25,6 +25,7 @@ from node.cluster.admin import MemberView, TokenView
 from node.errors import NotFound, Problem
 from node.features.members.openapi import SCHEMAS as SCHEMAS
 from node.rights.permissions import Permission
+from node.sites import own_labels, site_of
 
 TAG: Final = "cluster"
 TAG_ABOUT: Final = "Members, votes, join tokens, drains, backup"
@@ -302,6 +303,10 @@ def _order(member: MemberView) -> tuple[int, str]:
 
 def _member(member: MemberView) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(member)
+    document["labels"] = own_labels(member.labels)
+    site = site_of(member.labels)
+    told = {"region": site.region, "witness": site.is_witness, "home": site.home}
+    document |= {name: value for name, value in told.items() if value}
     document["joined_at"] = time_text(member.joined_at)
     document["expected_empty"] = range_object(member.expected_empty)
     if member.gone_by is not None:

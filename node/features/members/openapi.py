@@ -133,7 +133,14 @@ SCHEMAS: Final[dict[str, Json]] = {
             "lag_entries": {"type": ["integer", "null"], "description": "Log entries behind the leader."},
             "rtt_ms": {"type": ["number", "null"], "description": "From the leader."},
             "detail": TEXT,
-        }
+            "region": {"type": "string", "description": "Its `--region`; left out if it names none."},
+            "witness": {
+                "type": "boolean",
+                "description": "It votes, runs nothing and does not stay leader; its role is voter. Else left out.",
+            },
+            "home": {"type": "string", "description": "Its `--home`; left out if it names none."},
+        },
+        optional=("region", "witness", "home"),
     ),
     "Members": object_of({"members": {"type": "array", "items": ref("Member")}}),
     "Leadership": object_of({"leader_id": TEXT}),

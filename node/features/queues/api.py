@@ -7,6 +7,7 @@ waits until a change lasts, as KEDA does by its stabilization window.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from msgspec import Struct
@@ -40,6 +41,7 @@ from node.features.queues.questions import (
     PauseQueue,
 )
 from node.rights.permissions import Permission
+from node.sites import own_labels, site_of
 from node.worker.scaling import Capacity
 from workflow.messages import Size
 from workflow.resources import amounts_of
@@ -210,9 +212,15 @@ async def work(call: Call) -> AnyReply:
         asdict(need) | {"size": _amounts(need.size), "load": round(need.load, 3)} for need in found.needs
     ]
     nodes = [
-        asdict(room) | {"offer": _amounts(room.offer), "held": _amounts(room.held)} for room in found.rooms
+        asdict(room) | {"offer": _amounts(room.offer), "held": _amounts(room.held)} | _where(room.labels)
+        for room in found.rooms
     ]
     return Reply(as_json({"needs": needs, "nodes": nodes}))
+
+
+def _where(labels: Mapping[str, str]) -> dict[str, Any]:
+    region = site_of(labels).region
+    return {"labels": own_labels(labels)} | ({"region": region} if region else {})
 
 
 def _amounts(size: Size | None) -> dict[str, int] | None:
@@ -283,7 +291,9 @@ _ROOM = object_of(
         "held": _AMOUNTS,
         "has_walls": {"type": ["boolean", "null"], "description": "null: not told to this leader."},
         "takes_tasks": {"type": "boolean"},
-    }
+        "region": {"type": "string", "description": "Left out if it names none."},
+    },
+    optional=("region",),
 )
 
 SCHEMAS: Final[dict[str, Json]] = {

@@ -17,6 +17,7 @@ from node.coordinator.state.usage import DAY_S, add_to, kind_of, per_second
 from node.features.cost.sizes.nodes import Node, Pool
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
+from node.sites import own_labels
 from node.sizing.advice import DAYS, Asked, asked_in
 from node.tenants import name_of, own_tenant
 from workflow.resources import SLOTS
@@ -111,5 +112,5 @@ def _node(member: Member) -> Node:
     has = {SLOTS: float(member.slots)}
     if member.slots and member.offer is not None:
         has |= per_second(member.offer.size)
-    takes = repr((member.queues and sorted(member.queues), sorted(member.labels.items())))
+    takes = repr((member.queues and sorted(member.queues), sorted(own_labels(member.labels).items())))
     return Node(member.id, member.role == "voter", {name: some for name, some in has.items() if some}, takes)
