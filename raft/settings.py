@@ -24,6 +24,9 @@ class Settings:
     """A time at which a resting leader would beat, for a process that does its other chores then."""
     link_closed_timeout_s: float = 0.08
     """After the link from the leader closed (its process died), pre-vote within this time instead."""
+    is_reluctant: bool = False
+    """This member would rather not lead: it stands for election when the others have had their chance, or when they
+    cannot win for lack of entries that it has."""
     commit_notice_s: float = 0.02
     """A quiet leader tells followers of a new commit index after this; a busy one does so with the next
     entries."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, Self, TypeVar
 
+from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.name_settings import NameSettings
 from node.cluster.packages import Catalog
@@ -51,6 +52,7 @@ class Around:
     start: Start
     calls: Calls
     watch: LeaderWatch
+    distances: Distances  # to other nodes and regions
     coordinator: Coordinator | None  # of a node that holds the log
     voters: Callable[[], frozenset[str]]
     learners: Callable[[], frozenset[str]]

@@ -181,6 +181,10 @@ class Neighbours:
         """Alive, or not yet given up."""
         return self.state_of(node_id) in ("alive", "suspect")
 
+    def round_trip_s(self, node_id: str) -> float | None:
+        """As the probes have measured it; only of nodes in other regions."""
+        return None
+
     def live(self) -> list[Neighbour]:
         """Everybody who lives, this node included."""
         if not self._running:

@@ -67,6 +67,8 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     # of its own leader, for itself
     "call.trust.follow": _ANY,
     "call.trust.renew": _ANY,
+    # how far the other regions are from there
+    "call.node.distances": _VOTER,
     # what the API of any node passes on for its clients, whose permission it has checked; each question says itself
     # whether it is for voters only (node/cluster/questions.py)
     "call.engine.*": _ANY,

@@ -121,6 +121,7 @@ class Assembly:
             start=self.engine.start,
             calls=calls,
             watch=watch,
+            distances=links.distances,
             coordinator=coordinator,
             voters=voters,
             learners=self.voter.learners if self.voter is not None else frozenset,

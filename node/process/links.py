@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from importlib.metadata import version
 from typing import Final, NamedTuple
 
@@ -9,6 +10,7 @@ from msgspec.structs import replace
 
 from gossip import Address, NodeMeta
 from node.cluster.asking import Asker
+from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.neighbours import Neighbours
 from node.cluster.task_links import MeshTaskLinks
@@ -17,6 +19,7 @@ from node.identity.keeper import IdentityKeeper
 from node.links import Calls, LinkClass, Mesh, MeshStreams
 from node.process.parts import Parts
 from node.process.settings import NodeSettings
+from node.sites import site_of
 from node.worker.session import TaskPort
 
 VERSION: Final = version("thaiyyal-node")
@@ -75,6 +78,14 @@ class Links:
             mesh=self.mesh,
             streams=self.streams,
             remembered=settings.data_dir / "neighbours.json",
+        )
+        self.distances = Distances(
+            node_id=identity.node_id,
+            region=site_of(self._meta.labels).region,
+            gossip=self.neighbours,
+            links=self.mesh.links,
+            calls=self.calls,
+            clock=asyncio.get_running_loop().time,
         )
 
     def tell_api(self, address: str) -> None:

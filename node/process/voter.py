@@ -39,6 +39,7 @@ class Voter:
         self._mesh = links.mesh
         self._watch = links.watch
         self._log: Raft | None = None
+        links.distances.log_status = self.status
         ReplicaCalls(
             node_id=links.node_id,
             coordinator=coordinator,
