@@ -87,6 +87,7 @@ def check_invariants(state: State) -> None:
     state.requests.check_invariants()
     _check_dead_letters(state)
     _check_breakpoints(state)
+    state.regions.check_invariants()
     _check_budgets(state)
     for member in state.membership.members.values():
         assert member.level >= state.level, f"{member.id} speaks level {member.level}, not {state.level}"

@@ -24,6 +24,7 @@ from node.coordinator.state.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TR
 from node.coordinator.state.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.packages import PACKAGES
 from node.coordinator.state.payloads import PAYLOADS
+from node.coordinator.state.regions import DRAINED, DRILLS, HOME
 from node.coordinator.state.releases import COUNTS
 from node.coordinator.state.requests import REQUESTS
 from node.coordinator.state.rights import GRANTS, RULE_TEXTS
@@ -74,6 +75,9 @@ CORE: Final[Tables] = (
     PACKAGES,
     BUDGETS,
     BREAKPOINTS,
+    DRAINED,
+    HOME,
+    DRILLS,
 )
 
 

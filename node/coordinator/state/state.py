@@ -38,6 +38,7 @@ from node.coordinator.state.packages import KeptPackages
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
 from node.coordinator.state.recordings import RulesInForce, rules_in_force
+from node.coordinator.state.regions import Regions
 from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
 from node.coordinator.state.rights import Rights
@@ -425,6 +426,7 @@ class State:
         "paused_queues",
         "payloads",
         "queued",
+        "regions",
         "release_counts",
         "requests",
         "rights",
@@ -465,6 +467,7 @@ class State:
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """(table, tenant, name) of a starter -> its live executions, in order of acceptance."""
         self.membership = Membership()
+        self.regions = Regions()
         self.payloads = Payloads()
         self.packages = KeptPackages()
         self.deadletters = DeadLetters()

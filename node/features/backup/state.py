@@ -19,6 +19,7 @@ class BeginAgain(Own, frozen=True, tag=132):
     def apply(self, t: Transition) -> None:
         for rows in t.state.more.values():
             rows.begin_again()
+        t.state.regions.begin_again(t.now)
         marked = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
         for x in sorted(marked, key=lambda x: x.number):
             keys = map(t.state.key_rows.get, x.key_rows or ())

@@ -42,6 +42,7 @@ from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.commands.reads import RecordRead
+from node.coordinator.run.commands.regions import SetHome
 from node.coordinator.run.commands.releases import (
     BeginRelease,
     CountSlow,
@@ -168,6 +169,7 @@ __all__ = [
     "RevokeToken",
     "RollBack",
     "Say",
+    "SetHome",
     "SetLabel",
     "SetNamedClient",
     "SetQuota",
