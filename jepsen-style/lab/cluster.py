@@ -77,7 +77,7 @@ def cluster(
         mount_for_ourselves()
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(network(voters + workers + 1, seed=seed))
-        nodes = Nodes(net, directory, voters=voters, workers=workers, options=OPTIONS, broken=broken)
+        nodes = Nodes(net, directory, voters=voters, workers=workers, step_options=OPTIONS, broken=broken)
         made = Cluster(net, nodes, left_out=left_out)
         if NEED_DISKS & set(faults):
             try:

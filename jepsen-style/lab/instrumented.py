@@ -1,9 +1,10 @@
-"""A node as the lab starts it: what users run, and three things more.
+"""A node as the lab starts it: what users run, and some things more.
 
     python jepsen-style/lab/instrumented.py none|BROKEN start …       BROKEN: a name of ../broken.py
 
 - Its log is cut after some hundred entries (LAB_LOG_ENTRIES), so that snapshots are made, sent and installed, and
-  segments dropped, many times in a minute and under every fault.
+  segments dropped, many times in a minute and under every fault. 0: as users have it.
+- With LAB_STABLE_S a node that has caught up votes after so many seconds, not after ten.
 - SIGUSR1: the next write to the log or to a snapshot ends in its middle, by kill -9.
 - SIGUSR2: the names of its asyncio tasks are in the file LAB_TASKS a moment later.
 """
@@ -59,6 +60,13 @@ def cut_log_often(entries: int) -> None:
     node.process.main.run_peer = run_peer
 
 
+def vote_soon(stable_s: float) -> None:
+    """By the defaults of the autopilot, which no option of the command sets."""
+    from node.cluster.autopilot import AutopilotSettings
+
+    AutopilotSettings.__init__.__kwdefaults__.update(stable_s=stable_s, first_stable_s=stable_s)
+
+
 if __name__ == "__main__":
     sys.path[0] = str(LAB.parent)
     signal.signal(signal.SIGUSR1, die_in_next_write)
@@ -67,7 +75,10 @@ if __name__ == "__main__":
         from broken import BREAKS
 
         BREAKS[sys.argv[1]]()
-    cut_log_often(int(os.environ["LAB_LOG_ENTRIES"]))
+    if entries := int(os.environ["LAB_LOG_ENTRIES"]):
+        cut_log_often(entries)
+    if stable_s := os.environ.get("LAB_STABLE_S"):
+        vote_soon(float(stable_s))
     from cli.main import main
 
     main(sys.argv[2:])

@@ -3,6 +3,7 @@
     with network(5, seed=7) as net:         # host 1 … 5, and one more for the clients: this process is on it
         net.isolate({1, 2})                 # from 3, 4, 5; clients reach everybody
         net.heal()
+        net.spread({1: "a", 2: "a", 3: "b"}, {("a", "b"): 80})      # regions, 80 ms there and back: `heal` keeps that
 
 Needs root and /dev/net/tun. Everything has this process's pid in its name and goes with the block; what a run that was
 killed has left is removed by the next one.
@@ -15,7 +16,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -38,6 +39,9 @@ class Network:
         self.hosts = list(range(1, len(names)))
         self.client = len(names)
         self.stats: dict[str, int] = {}
+        self.regions: dict[int, str] = {}  # by host; one without a region is near to everybody
+        self._round_trips_ms: dict[frozenset[str], float] = {}
+        self._dark: set[int] = set()
 
     def address(self, host: int) -> str:
         """Its IP address."""
@@ -49,9 +53,12 @@ class Network:
 
     def set_rules(self, rules: Iterable[tuple[int, int, dict[str, float] | None]]) -> None:
         """See switch.Rule. In force when this returns."""
+        self._order(rules=list(rules))
+
+    def _order(self, **order: Any) -> None:
         assert self._switch.stdin is not None
         assert self._switch.stdout is not None
-        self._switch.stdin.write(json.dumps({"rules": list(rules)}) + "\n")
+        self._switch.stdin.write(json.dumps(order) + "\n")
         self._switch.stdin.flush()
         self.stats = _answer(self._switch)["stats"]
 
@@ -69,9 +76,57 @@ class Network:
         self.cut([pair for a in group for b in rest for pair in ((a, b), (b, a))])
 
     def heal(self) -> None:
-        """Every rule is taken away."""
+        """Every rule is taken away. Regions stay as far apart as they are, and hosts without power stay so."""
         everybody = [*self.hosts, self.client]
         self.set_rules((a, b, None) for a in everybody for b in everybody if a != b)
+
+    def spread(self, regions: Mapping[int, str], round_trips_ms: Mapping[tuple[str, str], float]) -> None:
+        """Where hosts stand, and how long the way between two regions takes, there and back: half of it each way."""
+        self.regions = dict(regions)
+        self._round_trips_ms = {frozenset(pair): trip for pair, trip in round_trips_ms.items()}
+        self._set_distances()
+
+    def place(self, host: int, region: str | None) -> None:
+        """Move one host, such as `client`. None: near to everybody, as if there were one in each region."""
+        if region is None:
+            self.regions.pop(host, None)
+        else:
+            self.regions[host] = region
+        self._set_distances()
+
+    def _set_distances(self) -> None:
+        self._order(
+            distances=[
+                (source, target, self._round_trips_ms.get(frozenset((here, there)), 0.0) / 2000)
+                for source, here in self.regions.items()
+                for target, there in self.regions.items()
+                if here != there
+            ]
+        )
+
+    def hosts_in(self, region: str) -> list[int]:
+        """Without the clients'. Raises ValueError for a region that has none."""
+        found = [host for host in self.hosts if self.regions.get(host) == region]
+        if not found:
+            raise ValueError(f"no host is in {region!r}; there are {sorted(set(self.regions.values()))}")
+        return found
+
+    def cut_region(self, region: str, *, only_from: str | None = None, clients_too: bool = False) -> None:
+        """It hears no other region, or not that one. `clients_too`: they stay on the side on which they are placed."""
+        inside = self.hosts_in(region)
+        outside = (
+            self.hosts_in(only_from) if only_from else [host for host in self.hosts if host not in inside]
+        )
+        if clients_too and self.regions.get(self.client) == region:
+            inside.append(self.client)
+        elif clients_too and only_from in (None, self.regions.get(self.client)):
+            outside.append(self.client)
+        self.isolate(inside, outside)
+
+    def power(self, hosts: Iterable[int], *, on: bool) -> None:
+        """Without it they are silent, to clients as well: no connection is closed or refused."""
+        self._dark = self._dark - set(hosts) if on else self._dark | set(hosts)
+        self._order(dark=sorted(self._dark))
 
 
 @contextlib.contextmanager

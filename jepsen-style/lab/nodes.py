@@ -42,6 +42,8 @@ class Node:
         self.log_path = directory / f"node{host}.log"
         self.tasks_path = directory / f"node{host}.tasks"
         self.is_worker = "worker" in options
+        self.is_witness = "witness" in options
+        self.region = network.regions.get(host, "")
         self.env = {"LAB_TASKS": str(self.tasks_path), "LAB_LOG_ENTRIES": str(LOG_ENTRIES)}
         self.api = f"http://{network.address(host)}:{API_PORT}"
         self.process: subprocess.Popen[bytes] | None = None
@@ -49,7 +51,7 @@ class Node:
         self.paused = False
         self.is_over = False  # a fault that was interrupted may still be about to start it
         self._network = network
-        self._options = list(options)
+        self.options = [*options, *(("--region", self.region) if self.region else ())]
         self._program = list(program)
         self.directory.mkdir(parents=True)
 
@@ -61,7 +63,7 @@ class Node:
         command = [
             *self._network.entering(self.host), *self._program, "start", "--data-dir", str(self.data_dir),
             "--api", f"{address}:{API_PORT}", "--api-insecure", "--cluster", f"{address}:{CLUSTER_PORT}",
-            "--log-format", "json", *self._options, *more,
+            "--log-format", "json", *self.options, *more,
         ]  # fmt: skip
         # With compiled modules, as where it is installed: without them a start takes a second more.
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": "", **self.env}
@@ -131,7 +133,10 @@ class Node:
 
 
 class Nodes:
-    """The cluster: voters on the first hosts, workers behind them, and a host without a node for one that joins."""
+    """The cluster: voters on the first hosts, workers behind them, and a host without a node for one that joins.
+
+    Each names the region of its host. `witness`: the region whose voter is one; it is given no `step_options`.
+    """
 
     def __init__(
         self,
@@ -141,21 +146,37 @@ class Nodes:
         voters: int,
         workers: int,
         options: Sequence[str] = (),
+        step_options: Sequence[str] = (),
+        witness: str = "",
         broken: str = "none",
     ) -> None:
         wanted = ("--voters", str(voters))
-        roles = [wanted] * voters + [("--role", "worker")] * workers + [wanted]
+        roles = [(*step_options, *wanted)] * voters + [(*step_options, "--role", "worker")] * workers
+        roles.append((*step_options, *wanted))
+        if witness:
+            roles[network.hosts_in(witness)[0] - 1] = (*wanted, "--role", "witness")
         *self.all, self.spare = [
             Node(network, host, directory, [*options, *role], program=[*INSTRUMENTED, broken])
-            for host, role in zip(network.hosts, roles, strict=True)
+            for host, role in enumerate(roles, start=1)
         ]
         self.voters = self.all[:voters]
         self.workers = self.all[voters:]
+        self.gone: list[Node] = []
         self._network = network
 
     def at(self, host: int) -> Node:
         """The node of this host."""
-        return self.all[host - 1]
+        return next(node for node in (*self.all, *self.gone) if node.host == host)
+
+    def in_region(self, region: str) -> list[Node]:
+        """Those that stand there, running or not."""
+        return [node for node in self.all if node.region == region]
+
+    def give_up(self, nodes: Collection[Node]) -> None:
+        """They never come back: they are in no list but `gone` any more."""
+        self.gone += nodes
+        for each in (self.all, self.voters, self.workers):
+            each[:] = [node for node in each if node not in nodes]
 
     def form(self) -> None:
         """Found the cluster, let the others in, wait until all voters vote. Raises NodeTrouble."""

@@ -6,6 +6,8 @@ Each namespace gets a TAP device `eth0` with the address 02:00:00:00:00:NN, NN c
 arguments. Ready when a line says so; then it takes JSON lines on standard input, and ends with it:
 
     {"rules": [[1, 2, {"loss": 0.2, "delay_s": 0.05}], [2, 1, null]]}     each answered by {"done": true, "stats": …}
+    {"distances": [[1, 2, 0.04], [2, 1, 0.04]]}       all of them: seconds one way, to which rules add
+    {"dark": [3, 4]}                                  all hosts that are without power: nothing from them, or to them
 
 Devices, and with them every trace of the network, go when this process ends, however it ends.
 """
@@ -13,13 +15,14 @@ Devices, and with them every trace of the network, go when this process ends, ho
 from __future__ import annotations
 
 import argparse
+import contextlib
 import ctypes
 import fcntl
 import heapq
 import json
 import os
 import random
-import selectors
+import select
 import struct
 import sys
 import time
@@ -36,6 +39,7 @@ FRAMES_AT_ONCE: Final = 64  # of one host, before the next one has its turn
 WAITING_MAX: Final = 20_000  # delayed frames, some 30 MB; more are dropped, as a full queue drops them
 HELD_S: Final = 0.01
 QUEUE_S: Final = 0.25
+NICENESS: Final = -20
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -58,7 +62,14 @@ class Fabric:
         self._rng = rng
         self._rules: dict[tuple[int, int], Rule] = {}
         self._free_at: dict[tuple[int, int], float] = {}  # of a pair with a rate: when its line is free
+        self._distances: dict[tuple[int, int], float] = {}
+        self._arrives_at: dict[tuple[int, int], float] = {}  # of a pair at a distance: its last frame
+        self.dark: frozenset[int] = frozenset()
         self.stats: Counter[str] = Counter()
+
+    def set_distances(self, distances: Iterable[tuple[int, int, float]]) -> None:
+        """(from, to, seconds) of all pairs that are apart. No rule takes them away."""
+        self._distances = {(source, target): seconds for source, target, seconds in distances}
 
     def set_rules(self, rules: Iterable[tuple[int, int, Mapping[str, float] | None]]) -> None:
         """Of these pairs (from, to); None takes a rule away."""
@@ -71,9 +82,22 @@ class Fabric:
 
     def deliveries(self, now: float, source: int, target: int, size: int) -> tuple[float, ...]:
         """When a frame is handed to `target`: () never, (now,) at once, two moments for a duplicate."""
-        rule = self._rules.get((source, target))
-        if rule is None:
-            return (now,)
+        if source in self.dark or target in self.dark:
+            self.stats["dropped"] += 1
+            return ()
+        pair = source, target
+        rule = self._rules.get(pair)
+        moments = (now,) if rule is None else self._treated(now, source, target, size, rule)
+        distance_s = self._distances.get(pair)
+        if not distance_s or not moments:
+            return moments
+        if rule is not None and (rule.jitter_s or rule.reorder):
+            return tuple(at + distance_s for at in moments)
+        # When a delay ends, what is under way is not overtaken.
+        at = self._arrives_at[pair] = max(moments[0] + distance_s, self._arrives_at.get(pair, 0.0))
+        return (at,) * len(moments)
+
+    def _treated(self, now: float, source: int, target: int, size: int, rule: Rule) -> tuple[float, ...]:
         if rule.loss and self._rng.random() < rule.loss:
             self.stats["dropped"] += 1
             return ()
@@ -108,25 +132,33 @@ class Switch:
 
     def run(self) -> None:
         """Until standard input ends."""
-        selector = selectors.DefaultSelector()
-        selector.register(sys.stdin.fileno(), selectors.EVENT_READ, 0)
-        for number, tap in self._taps.items():
-            selector.register(tap, selectors.EVENT_READ, number)
+        hosts = {tap: number for number, tap in self._taps.items()}
+        watched = [*hosts, sys.stdin.fileno()]
         tell({"ready": True})
         pending = b""
         while True:
-            for key, _ in selector.select(self._wait_s()):
-                if key.data:
-                    self._take(key.data)
+            # Not epoll, which rounds each wait up to whole milliseconds.
+            for descriptor in select.select(watched, (), (), self._wait_s())[0]:
+                if descriptor in hosts:
+                    self._take(hosts[descriptor])
                     continue
                 got = os.read(sys.stdin.fileno(), 65536)
                 if not got:
                     return
                 *lines, pending = (pending + got).split(b"\n")
                 for line in lines:
-                    self._fabric.set_rules(json.loads(line)["rules"])
+                    self._obey(json.loads(line))
                     tell({"done": True, "stats": dict(self._fabric.stats)})
             self._hand_out_due()
+
+    def _obey(self, order: Mapping[str, Any]) -> None:
+        self._fabric.set_rules(order.get("rules", ()))
+        if "dark" in order:
+            self._fabric.dark = frozenset(order["dark"])
+        if "distances" in order:
+            self._fabric.set_distances(order["distances"])
+            with contextlib.suppress(PermissionError):  # a wire does not wait for a core
+                os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
 
     def _wait_s(self) -> float | None:
         return max(self._waiting[0][0] - time.monotonic(), 0.0) if self._waiting else None
@@ -159,7 +191,8 @@ class Switch:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, target, frame = heapq.heappop(self._waiting)
-            self._write(target, frame)
+            if target not in self._fabric.dark:
+                self._write(target, frame)
 
     def _write(self, target: int, frame: bytes) -> None:
         try:

@@ -1,0 +1,172 @@
+"""Real nodes in regions that are apart, for tests and benchmarks, which get it through tests/regions_rig.py.
+
+Nodes are as users start them, but that they need not be well for ten seconds before they vote. The thread that has
+entered the block, and every thread and process that it starts, is on the clients' host and reaches nothing else.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from lab.layout import Layout
+from lab.network import Network, network
+from lab.nodes import CLUSTER_PORT, INSTRUMENTED, ROOT, START_S, Node, Nodes, wait_until
+from thaiyyal.client import RetrySettings, SyncClient
+
+ROUND_TRIPS_MS: Final = (80.0, 150.0, 200.0)
+STABLE_S: Final = 0.5
+JOINS_MAX: Final = 3
+
+
+class Rig:
+    """A formed cluster. `nodes.all` are the voters in the order of their regions, then the workers."""
+
+    def __init__(self, net: Network, nodes: Nodes, directory: Path, step_options: Sequence[str]) -> None:
+        self.network = net
+        self.nodes = nodes
+        self._directory = directory
+        self._step_options = step_options
+        self._free = [host for host in net.hosts if host > nodes.spare.host]
+        access = {"name": "rig", "role": "admin", "tenant": "*"}
+        self.token: str = nodes.all[0].ask("POST", "/v1/access/tokens", access)["text"]
+        """Of an administrator; every node takes it."""
+
+    def node(self, region: str, number: int = 0) -> Node:
+        """The first, second, … node there."""
+        return self.nodes.in_region(region)[number]
+
+    def leader(self, *, outside: str | None = None, timeout_s: float = 30.0) -> Node:
+        """Who says of itself that it leads, once one does; not one of the region `outside`. Raises NodeTrouble."""
+        found: list[tuple[int, int]] = []
+
+        def leads() -> bool:
+            for node in self.nodes.all:
+                if node.runs and not node.paused and node.region != outside:
+                    with contextlib.suppress(OSError):
+                        raft = node.ask("GET", "/v1/status", timeout_s=1.0).get("raft") or {}
+                        if raft.get("role") == "leader":
+                            found.append((raft["term"], node.host))
+            return bool(found)
+
+        wait_until(leads, timeout_s, "nobody leads", self.nodes.all[0])
+        return self.nodes.at(max(found)[1])
+
+    def client(self, *nodes: Node, **retry: Any) -> SyncClient:
+        """The Python client, which knows these nodes (default: all). `retry`: of RetrySettings."""
+        addresses = [node.api for node in nodes or self.nodes.all]
+        return SyncClient(addresses, token=self.token, retry=RetrySettings(**retry))
+
+    def command(self, node: Node, *words: str, timeout_s: float = 120.0) -> subprocess.CompletedProcess[str]:
+        """`thaiyyal-node WORDS` on the clients' host, against this node."""
+        environment = {
+            **os.environ,
+            "COLUMNS": "160",
+            "THAIYYAL_API_TOKEN": self.token,
+            "THAIYYAL_CONFIG": os.devnull,
+            "THAIYYAL_NODE": node.api,
+        }
+        command = [*self.network.entering(self.network.client), sys.executable, "-m", "cli.main", *words]
+        return subprocess.run(
+            command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=timeout_s, check=False
+        )
+
+    def place_client(self, region: str | None) -> None:
+        """Near to the nodes there, and as far from the others as they are. None, as at first: near to all."""
+        self.network.place(self.network.client, region)
+
+    def cut(self, region: str, *, only_from: str | None = None, clients_too: bool = False) -> None:
+        """See Network.cut_region. Without `clients_too` they reach every node."""
+        self.network.cut_region(region, only_from=only_from, clients_too=clients_too)
+
+    def lose(self, region: str) -> None:
+        """Its machines fall silent, to clients as well, and its nodes are killed."""
+        self.network.power(self.network.hosts_in(region), on=False)
+        for node in self.nodes.in_region(region):
+            node.signal(signal.SIGKILL)
+        for node in self.nodes.in_region(region):
+            node.kill()
+
+    def heal(self) -> None:
+        """Cuts end, nodes that do not run are started; returns when all serve and are up. Raises NodeTrouble."""
+        self.network.heal()
+        self.network.power(self.network.hosts, on=True)
+        for node in self.nodes.all:
+            node.signal(signal.SIGCONT)
+            if not node.runs:
+                node.launch()
+        for node in self.nodes.all:
+            node.wait_ready()
+
+        def whole() -> bool:
+            view = self.nodes.view()
+            return bool(
+                view and view["voters_live"] == view["voters"] and view["members_up"] >= len(self.nodes.all)
+            )
+
+        wait_until(whole, START_S, "the cluster is not whole", self.nodes.all[0])
+
+    def join(self, region: str, *options: str) -> Node:
+        """One more node, of JOINS_MAX, on a host of its own; returns when it serves. Raises NodeTrouble."""
+        if not self._free:
+            raise ValueError(f"the rig has hosts for {JOINS_MAX} nodes that join")
+        host = self._free.pop(0)
+        self.network.place(host, region)
+        steps = () if "witness" in options else self._step_options
+        wanted = ("--voters", str(len(self.nodes.voters)))
+        node = Node(
+            self.network, host, self._directory, [*steps, *wanted, *options], program=[*INSTRUMENTED, "none"]
+        )
+        node.env = self.nodes.spare.env | {"LAB_TASKS": str(node.tasks_path)}
+        via = self.leader()
+        token = via.ask("POST", "/v1/cluster/tokens", {"role": "any", "uses": 1, "ttl_s": 600})["text"]
+        self.nodes.all.append(node)
+        node.launch("--join", f"{self.network.address(via.host)}:{CLUSTER_PORT}", "--token", token)
+        node.wait_ready()
+        return node
+
+
+@contextlib.contextmanager
+def rig(
+    directory: Path,
+    *,
+    voters: Sequence[int] = (2, 2, 1),
+    round_trips_ms: Sequence[float] = ROUND_TRIPS_MS,
+    witness: bool = True,
+    workers: Sequence[str] = (),
+    options: Sequence[str] = (),
+    step_options: Sequence[str] = ("--slots", "1"),
+    env: Mapping[str, str] | None = None,
+    stable_s: float = STABLE_S,
+) -> Iterator[Rig]:
+    """eu-west, us-east and ap-south with so many voters; the first of eu-west leads. Raises LabRefused, NodeTrouble.
+
+    `workers`: the region of each. `options` are for every node, `step_options` for all but the witness.
+    """
+    layout = Layout(tuple(voters), tuple(round_trips_ms), witness)
+    places = [*layout.places(0), *workers]
+    directory.mkdir(parents=True, exist_ok=True)
+    with network(len(places) + 1 + JOINS_MAX, seed=1) as net:
+        net.spread(dict(enumerate(places, start=1)), layout.round_trips())
+        nodes = Nodes(
+            net,
+            directory,
+            voters=sum(voters),
+            workers=len(workers),
+            options=options,
+            step_options=step_options,
+            witness=layout.witness,
+        )
+        for node in (*nodes.all, nodes.spare):
+            node.env |= {"LAB_LOG_ENTRIES": "0", "LAB_STABLE_S": str(stable_s), **(env or {})}
+        try:
+            nodes.form()
+            yield Rig(net, nodes, directory, step_options)
+        finally:
+            nodes.close()
