@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
+from node.coordinator.run.operations import forked
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import WAITS_MAX, Limits, encode_execution
 from node.features.analytics.making.rows import add_rows
@@ -252,3 +253,18 @@ def test_whatever_happens_the_five_kinds_of_time_add_up_to_the_duration(plan, sc
         assert [row.seq for row in rows.steps] == list(range(1, whole.attempts + 1))
         assert all(whole.accepted_at <= row.ready_at <= row.ended_at <= whole.ended_at for row in rows.steps)
         assert all(whole.accepted_at <= row.began_at <= row.ended_at <= whole.ended_at for row in rows.waits)
+
+
+def test_a_fork_of_the_moment_in_which_its_origin_ended_has_no_row_for_what_it_took_over():
+    plan = chain(2, level=2)
+    machine = machine_of(plan)
+    origin = machine.start(plan)
+    program = machine.state.definitions[plan.hash].program
+    machine.report(origin, 0, ran(plan, 0), after=1)
+    machine.report(origin, 1, ran(plan, 1), after=0)
+    made = forked(origin, program, "s1", id="fork", inputs=None, results={})
+    assert not isinstance(made, str), made
+    fork = c.Fork(made.id, encode_execution(made), "s1", made.tenant, "", "", None)
+    x = machine.do(fork, after=0).answers[0].execution
+    machine.report(x, 1, ran(plan, 1), after=1)
+    assert [row.step for row in rows_of(x, plan).steps] == ["s1"]

@@ -107,10 +107,13 @@ class Timeline:
         self.retries = -1
 
     def read(self, entries: Sequence[Entry], accepted_at: float) -> None:
-        """What a fork has of its origin is older than itself, and does not count."""
+        """What a fork has of its origin does not count: that is older than itself, or, if both are of one moment, has
+        ended before anything was scheduled."""
         self._free_since = accepted_at
         for place, entry in enumerate(entries):
-            if entry.at < accepted_at:
+            if entry.at < accepted_at or (
+                not self.spans and entry.at == accepted_at and entry.kind in _STATUS
+            ):
                 continue
             if entry.kind == _SCHEDULED:
                 self._schedule(entry, place)
