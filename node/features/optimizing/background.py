@@ -13,6 +13,8 @@ from node.errors import Unavailable
 from node.features.optimizing.expecting.part import Expecting
 from node.features.optimizing.office import Office
 from node.features.optimizing.room import has_processor
+from node.features.optimizing.rows import OF_TRYING
+from node.features.optimizing.rules import KINDS
 from node.features.optimizing.state import BOOKS
 
 
@@ -45,23 +47,15 @@ class Optimizing(Part):
             await self.office.close()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """See Part. Each counter is there from 0 on, or `increase()` would miss its first step."""
         if self.office is None:
             return {}
         counts, books = self.office.counts, BOOKS.of(self.office.leader.state)
-        by_name = {
-            what: {
-                name.removeprefix(f"{what}."): count
-                for name, count in counts.items()
-                if name.startswith(what)
-            }
-            for what in ("fault", "outcome")
-        }
         return {
             **self._expecting.figures(),
             "looks_total": counts["looks_total"],
             "put_off_total": counts["put_off_total"],
-            "faults_total": by_name["fault"],
-            "outcomes_total": by_name["outcome"],
+            "faults_total": {kind: counts[f"fault.{kind}"] for kind in KINDS},
+            "outcomes_total": {outcome: counts[f"outcome.{outcome}"] for outcome in OF_TRYING},
             "trying": len(books.trying),
         }

@@ -48,6 +48,7 @@ GAVE_UP: Final = "gave_up"
 UNPROVEN: Final = "unproven"  # a person has made it live before its promise was settled
 STOPPED: Final = "stopped"  # for a reason that says nothing of it: it is open again
 DECLINED: Final = "declined"
+OF_TRYING: Final = (KEPT, BROKEN, WORSE, TURNED_BACK, ROLLED_BACK, GAVE_UP, UNPROVEN, STOPPED)
 
 
 class Suggestion(Struct, array_like=True, frozen=True):
