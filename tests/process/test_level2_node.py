@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -583,16 +584,18 @@ def test_limits_hold_over_all_executions(
     client: SyncClient, limiter: Node, at_once: int, every_s: float
 ) -> None:
     payload, began = workflow(limiter, user("after", "now"), edges="limit > after"), time.time()
-    started = [client.start(payload) for _ in range(7)]
+    with ThreadPoolExecutor(7) as callers:  # one after the other, a slow machine may stay below the limit
+        started = list(callers.map(client.start, [payload] * 7))
     ended = [client.wait(execution.id, timeout_s=20) for execution in started]
     for place, moment in enumerate(sorted(execution.final_output for execution in ended)):
         assert moment > began + place // at_once * every_s - _TOLERANCE_S
-    reserved = [
-        event.detail["until"]
+    came = sorted(  # two runners may bring executions there in another order than that of their starts
+        (event.time, event.detail["until"])
         for execution in ended
         for event in kinds(client, execution, "step_waiting")
         if "until" in event.detail
-    ]
+    )
+    reserved = [until for _, until in came]
     assert len(reserved) >= 3
     assert sorted(reserved) == reserved, "first come, first served"
     gaps = [later - earlier for earlier, later in zip(reserved, reserved[at_once:], strict=False)]
