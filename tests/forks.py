@@ -16,6 +16,7 @@ import itertools
 import json
 import os
 import pkgutil
+import runpy
 import socket
 import subprocess
 import sys
@@ -55,11 +56,26 @@ def start(
         ):
             if tuple(words[: len(program)]) == program:
                 arguments = words[len(program) :]
-                wish = json.dumps([[str(called), *arguments], str(first_path), dict(env)]).encode()
+                wish = json.dumps([[str(called), *arguments], str(first_path), dict(env), ""]).encode()
                 if len(wish) <= _MESSAGE_BYTES_MAX:
                     return _Copy(words, _fork(wish, streams, is_node=arguments[:1] == ["start"]))
     stdin, stdout, stderr = streams
     return subprocess.Popen(words, cwd=cwd, env=env, stdin=stdin, stdout=stdout, stderr=stderr)
+
+
+def prepare() -> None:
+    """Start the originals, before this thread goes to another network: copies are made in theirs."""
+    for number in range(ORIGINALS):
+        _original(number)
+
+
+def start_script(
+    script: Path, arguments: Sequence[str], *, env: Mapping[str, str], streams: Sequence[int]
+) -> subprocess.Popen[bytes]:
+    """A copy that runs a script which starts a node. What it adds to the environment no module reads at its import."""
+    words = [str(script), *arguments]
+    wish = json.dumps([words, str(script.parent), dict(env), str(script)]).encode()
+    return _Copy(words, _fork(wish, streams, is_node=True))
 
 
 def run(
@@ -144,8 +160,8 @@ def _import_all() -> None:
     assert threading.active_count() == 1, "a copy would lack the other threads"
 
 
-def _serve(line: socket.socket) -> None:
-    """Returns in each copy, which then has its arguments, environment and streams."""
+def _serve(line: socket.socket) -> str:
+    """Returns in each copy, which then has its arguments, environment and streams: its script, if it has one."""
     line.send(b"ready")
     while True:
         wish, streams, _, _ = socket.recv_fds(line, _MESSAGE_BYTES_MAX, 3)
@@ -168,13 +184,16 @@ def _serve(line: socket.socket) -> None:
         os.dup2(stream, number)
     for descriptor in (told, tell, *streams):
         os.close(descriptor)
-    sys.argv[:], sys.path[0], environment = json.loads(wish)
+    sys.argv[:], sys.path[0], environment, script = json.loads(wish)
     os.environ.update(environment)
     if sys.stdout.isatty() and isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # as Python begins on a terminal
+    return str(script)
 
 
 if __name__ == "__main__":
     _import_all()
-    _serve(socket.socket(fileno=int(sys.argv[1])))
-    sys.modules["cli.main"].main()
+    if script := _serve(socket.socket(fileno=int(sys.argv[1]))):
+        runpy.run_path(script, run_name="__main__")
+    else:
+        sys.modules["cli.main"].main()

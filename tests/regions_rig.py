@@ -6,7 +6,7 @@
         rig.heal()
         assert "survives" in rig.command(rig.node("eu-west"), "regions").stdout
 
-Inside of the block nothing but these nodes can be reached: run commands by `rig.command`, not by tests/forks.py.
+Inside of the block nothing but these nodes can be reached: run commands by `rig.command`, not by `run_cli`.
 Benchmarks take `rig`, which raises LabRefused where `regions` skips; `network` and `Layout` give hosts without nodes.
 """
 

@@ -5,6 +5,7 @@
 - Its log is cut after some hundred entries (LAB_LOG_ENTRIES), so that snapshots are made, sent and installed, and
   segments dropped, many times in a minute and under every fault. 0: as users have it.
 - With LAB_STABLE_S a node that has caught up votes after so many seconds, not after ten.
+- With LAB_HOST, a network namespace, it goes there first.
 - SIGUSR1: the next write to the log or to a snapshot ends in its middle, by kill -9.
 - SIGUSR2: the names of its asyncio tasks are in the file LAB_TASKS a moment later.
 """
@@ -68,7 +69,11 @@ def vote_soon(stable_s: float) -> None:
 
 
 if __name__ == "__main__":
-    sys.path[0] = str(LAB.parent)
+    sys.path[:1] = str(LAB.parent), str(LAB.parent.parent)
+    if host := os.environ.pop("LAB_HOST", ""):
+        from lab.switch import enter
+
+        enter(os.open(host, os.O_RDONLY))
     signal.signal(signal.SIGUSR1, die_in_next_write)
     signal.signal(signal.SIGUSR2, tell_tasks)
     if sys.argv[1] != "none":

@@ -49,7 +49,11 @@ class Network:
 
     def entering(self, host: int) -> list[str]:
         """What to put before a command that is to run on that host. It replaces itself: the pid is the command's."""
-        return ["nsenter", f"--net={NAMESPACES / self._names[host - 1]}"]
+        return ["nsenter", f"--net={self.namespace(host)}"]
+
+    def namespace(self, host: int) -> Path:
+        """For a process that enters it by itself."""
+        return NAMESPACES / self._names[host - 1]
 
     def set_rules(self, rules: Iterable[tuple[int, int, dict[str, float] | None]]) -> None:
         """See switch.Rule. In force when this returns."""

@@ -16,6 +16,7 @@ from urllib.error import URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from lab.network import Network
+from tests import forks
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 API_PORT: Final = 7410
@@ -49,6 +50,7 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         self.id = ""
         self.paused = False
+        self.is_copy = False  # of a process that has imported its modules (tests/forks.py)
         self.is_over = False  # a fault that was interrupted may still be about to start it
         self._network = network
         self.options = [*options, *(("--region", self.region) if self.region else ())]
@@ -60,15 +62,24 @@ class Node:
         if self.is_over:
             raise NodeTrouble(f"node {self.host} is not started any more: the run is over")
         address = self._network.address(self.host)
-        command = [
-            *self._network.entering(self.host), *self._program, "start", "--data-dir", str(self.data_dir),
+        words = [
+            "start", "--data-dir", str(self.data_dir),
             "--api", f"{address}:{API_PORT}", "--api-insecure", "--cluster", f"{address}:{CLUSTER_PORT}",
             "--log-format", "json", *self.options, *more,
         ]  # fmt: skip
         # With compiled modules, as where it is installed: without them a start takes a second more.
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": "", **self.env}
         with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=environment)
+            if self.is_copy:
+                environment["LAB_HOST"] = str(self._network.namespace(self.host))
+                _, script, *first = self._program
+                streams = (0, log.fileno(), log.fileno())
+                self.process = forks.start_script(
+                    Path(script), [*first, *words], env=environment, streams=streams
+                )
+            else:
+                command = [*self._network.entering(self.host), *self._program, *words]
+                self.process = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=environment)
         self.paused = False
 
     @property

@@ -18,6 +18,7 @@ from typing import Any, Final
 from lab.layout import Layout
 from lab.network import Network, network
 from lab.nodes import CLUSTER_PORT, INSTRUMENTED, ROOT, START_S, Node, Nodes, wait_until
+from tests import forks
 from thaiyyal.client import RetrySettings, SyncClient
 
 ROUND_TRIPS_MS: Final = (80.0, 150.0, 200.0)
@@ -124,6 +125,7 @@ class Rig:
             self.network, host, self._directory, [*steps, *wanted, *options], program=[*INSTRUMENTED, "none"]
         )
         node.env = self.nodes.spare.env | {"LAB_TASKS": str(node.tasks_path)}
+        node.is_copy = self.nodes.spare.is_copy
         via = self.leader()
         token = via.ask("POST", "/v1/cluster/tokens", {"role": "any", "uses": 1, "ttl_s": 600})["text"]
         self.nodes.all.append(node)
@@ -147,11 +149,14 @@ def rig(
 ) -> Iterator[Rig]:
     """eu-west, us-east and ap-south with so many voters; the first of eu-west leads. Raises LabRefused, NodeTrouble.
 
-    `workers`: the region of each. `options` are for every node, `step_options` for all but the witness.
+    `workers`: the region of each. `options` are for every node, `step_options` for all but the witness. With `env` no
+    node is a copy (tests/forks.py), and each start takes a second more.
     """
     layout = Layout(tuple(voters), tuple(round_trips_ms), witness)
     places = [*layout.places(0), *workers]
     directory.mkdir(parents=True, exist_ok=True)
+    if not env:
+        forks.prepare()
     with network(len(places) + 1 + JOINS_MAX, seed=1) as net:
         net.spread(dict(enumerate(places, start=1)), layout.round_trips())
         nodes = Nodes(
@@ -165,6 +170,7 @@ def rig(
         )
         for node in (*nodes.all, nodes.spare):
             node.env |= {"LAB_LOG_ENTRIES": "0", "LAB_STABLE_S": str(stable_s), **(env or {})}
+            node.is_copy = not env
         try:
             nodes.form()
             yield Rig(net, nodes, directory, step_options)
