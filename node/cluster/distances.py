@@ -92,6 +92,10 @@ class Distances:
         """As gossip tells it. None: it has not heard of the node, or the node has left."""
         return self.region if node_id == self._node_id else self._regions.get(node_id)
 
+    def others(self) -> list[Neighbour]:
+        """The members that gossip remembers, alive or dead."""
+        return [found for id in self._regions if (found := self._gossip.get(id)) is not None]
+
     def is_far(self, node_id: str) -> bool:
         """Is it known to stand in another region?"""
         return node_id in self._far
