@@ -8,7 +8,8 @@ missed for long: a new leader has the backlog and its age from the state, the re
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence, Sized
 from typing import Final
 
 from node.coordinator.leader.scheduler import Scheduler
@@ -59,6 +60,8 @@ class Demand:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._rates: dict[str, Rate] = {}
+        self._region_rates: dict[str, Rate] = {}
+        self._region_totals: Counter[str] = Counter()
         self._looked_at: float | None = None
         self.is_known = True
         """Have all workers told how busy they are? A new leader is asked again: who scales by half of the load ends
@@ -67,6 +70,8 @@ class Demand:
     def clear(self) -> None:
         """This node leads no more."""
         self._rates.clear()
+        self._region_rates.clear()
+        self._region_totals.clear()
         self._looked_at = None
 
     def look(self, now: float) -> None:
@@ -84,6 +89,19 @@ class Demand:
             del self._rates[name]
         for name in {**self._rates, **totals}:
             self._rates.setdefault(name, Rate(0)).look(totals.get(name, 0), span_s)
+        for region in self._region_totals:
+            self._region_rates.setdefault(region, Rate(0)).look(self._region_totals[region], span_s)
+
+    def count_by_region(self, batches: Iterable[tuple[Worker, Sized]]) -> None:
+        """These are handed out. Called only while a worker stands outside of the leader's region."""
+        for worker, batch in batches:
+            self._region_totals[worker.region] += len(batch)
+
+    def per_s_by_region(self, own: str) -> dict[str, float]:
+        """Tasks handed out; `own` is the leader's region."""
+        if self._scheduler.spread is None:
+            return {own: sum(rate.per_s for rate in self._rates.values())}
+        return {region: rate.per_s for region, rate in self._region_rates.items()}
 
     def views(self, cluster_time: float, also: str | None = None) -> list[QueueDemand]:
         """All queues together (name ""), then each that has work, had some lately, or is named; `also` too."""
