@@ -18,7 +18,7 @@ import click
 from cli import exits
 from cli.addresses import host_and_port, is_loopback, is_wildcard, loopback_towards, place
 from cli.options import duration_s
-from node.sites import Site
+from node.sites import Site, site_of
 
 CLUSTER_PORT: Final = 7411
 # As gossip carries them; see gossip/meta.py.
@@ -348,7 +348,8 @@ def _check_gossip(role: str, queues: tuple[str, ...], labels: dict[str, str], ho
     try:
         encode_meta(meta)
     except MetaTooLarge as error:
-        raise click.UsageError(f"--queues and --labels: {error}") from None
+        also = ", with --region and --home" if site_of(labels).region else ""
+        raise click.UsageError(f"--queues and --labels{also}: {error}") from None
 
 
 def has_identity(data_dir: Path) -> bool:

@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
 
+from cli import exits
+from cli.settings import precedence
 from node.sites import Site
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+
+_FOR_STEPS: Final = (
+    *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
+    *("modules", "runner_user", "secret_stores"),
+)
+"""They promise work that a witness never does. Limits of steps are harmless there: one file may serve all nodes."""
+_PLACES: Final = ("", " (in the environment)", " (in the file of settings)")
 
 
 def read_region(context: click.Context, parameter: click.Parameter, name: str | None) -> str:
@@ -48,14 +58,52 @@ def site_options(command: Command) -> Command:
     return command
 
 
-def site_settings(options: dict[str, Any]) -> Site:
-    """Takes its own out of `options`, and leaves the role that the cluster knows a witness by. Raises
-    click.UsageError."""
-    site = Site(options.pop("region"), options["role"] == "witness", options.pop("home"))
-    if site.is_witness:
-        options["role"] = "voter"
-    if site.is_witness and not site.region:
-        raise click.UsageError("--role witness needs --region NAME: it is the vote of a third region")
+def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
+    """With what the directory remembers. Takes its own out of `options`, and leaves the role that the cluster knows a
+    witness by. Raises click.UsageError, exits.Stop."""
+    from node.site_file import SiteDamaged, SiteRefused, remembered_site, settled_site
+
+    said = _said()
+    asked = Site(options.pop("region"), options["role"] == "witness", options.pop("home"))
+    try:
+        known = remembered_site(data_dir)
+        if known is not None and "role" not in said:
+            asked = asked._replace(is_witness=known.is_witness)
+        site = settled_site(data_dir, asked)
+    except SiteRefused as error:
+        raise exits.Stop(error.message, exits.USAGE) from None
+    except SiteDamaged as error:
+        raise exits.Stop(error.message, exits.DATA_UNUSABLE) from None
+    except OSError as error:
+        text = f"the data directory cannot be used: {error.filename}: {error.strerror or error}"
+        raise exits.Stop(text, exits.USAGE) from None
     if site.home and not site.region:
         raise click.UsageError("--home goes with --region NAME, the region in which this node stands")
+    if site.is_witness:
+        _check_witness(site, said, joins=known is not None or bool(options["join"]))
+        options["role"] = "voter"
     return site
+
+
+def _said() -> dict[str, str]:
+    """Options that are given, by the name of their parameter: each as it is called, with where it stands."""
+    context = click.get_current_context()
+    said = {}
+    for option in context.command.params:
+        name = str(option.name)
+        place = precedence(context, name)
+        if place < len(_PLACES):
+            said[name] = option.opts[0] + _PLACES[place]
+    return said
+
+
+def _check_witness(site: Site, said: Mapping[str, str], *, joins: bool) -> None:
+    if not site.region:
+        raise click.UsageError("--role witness needs --region NAME: it is the vote of a third region")
+    if not joins:
+        raise click.UsageError(
+            "the first start with --role witness needs --join HOST:PORT: a witness does not lead, so it founds no "
+            "cluster"
+        )
+    if needless := [said[name] for name in _FOR_STEPS if name in said]:
+        raise click.UsageError(f"a witness runs no steps: leave out {', '.join(needless)}")

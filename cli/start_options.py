@@ -450,7 +450,7 @@ def node_settings(
     slots, slots_max = _slots_between(slots, slots_min, slots_max)
     access = access_settings(api[0], others)
     names = name_settings(others)
-    site = site_settings(others)
+    site = site_settings(data_dir, others)
     place = membership(data_dir=data_dir, site=site, **others)
     return NodeSettings.from_options(
         data_dir=data_dir,
@@ -484,7 +484,9 @@ def node_settings(
         certificate_life_s=place.certificate_life_s,
         own_pki=place.own_pki,
         flow_limits=flow_limits,
-        master_keys=_master_keys(master_key_file, master_key_command, needed=encrypt_payloads),
+        master_keys=_master_keys(
+            master_key_file, master_key_command, needed=encrypt_payloads and not site.is_witness
+        ),
         encrypt_payloads=encrypt_payloads,
         access=access,
         names=names,

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, ClassVar, Protocol, Self, TypeVar
 
 from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
@@ -21,6 +21,7 @@ from node.coordinator.state.audit_records import Reported
 from node.errors import ThaiyyalError, Unavailable
 from node.identity.keeper import IdentityKeeper
 from node.links import Calls
+from node.sites import Site
 from node.worker.door import Door
 from node.worker.hosts.hosts import Hosts
 from node.worker.messages import LogLine
@@ -55,6 +56,10 @@ class Around:
     distances: Distances  # to other nodes and regions
     coordinator: Coordinator | None  # of a node that holds the log
     voters: Callable[[], frozenset[str]]
+    witnesses: Callable[
+        [], frozenset[str]
+    ]  # those of the voters that are: they are given no keys, and no work
+    site: Site
     learners: Callable[[], frozenset[str]]
     level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
     door: Door  # by which the steps that run here reach what is outside
@@ -69,6 +74,10 @@ class Around:
     python_steps: Mapping[str, StepType]  # of its own modules
     background: Mapping[str, Part]  # by the names of their features; all are there when one of them runs
 
+    def full_voters(self) -> frozenset[str]:
+        """Those that are no witnesses."""
+        return self.voters() - self.witnesses()
+
     def part(self, kind: type[T]) -> T:
         """What another feature does in the background. Raises Unavailable."""
         for part in self.background.values():
@@ -79,6 +88,9 @@ class Around:
 
 class Part:
     """What a part has no use for it leaves out."""
+
+    is_for_leading: ClassVar[bool] = False
+    """Its `run` does nothing for a node that neither leads nor runs steps: a witness leaves it out."""
 
     @classmethod
     def of(cls, node: Around) -> Self:

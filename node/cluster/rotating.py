@@ -24,6 +24,7 @@ from node.coordinator.state.trust import Ring, Trust
 from node.errors import Conflict, NotLeader, ThaiyyalError, Unavailable
 from node.identity.identity import GOSSIP_KEY_BYTES
 from node.identity.keeper import IdentityKeeper
+from node.sites import site_of
 
 log = logging.getLogger(__name__)
 
@@ -228,7 +229,13 @@ class Rotating:
         """Every member with what it said last."""
         voters = self._voters()
         return [
-            Seen(member.id, member.up, member.id in voters, self._standings.get(member.id))
+            Seen(
+                member.id,
+                member.up,
+                member.id in voters,
+                self._standings.get(member.id),
+                site_of(member.labels).is_witness,
+            )
             for member in self._coordinator.members()
         ]
 

@@ -7,7 +7,8 @@ takes the next step when all that count are ready for it:
   is in a hurry: then only those that are up;
 - of gossip's keys those that are up, and after `patience_over` nobody: who comes back with old keys only is given the
   new ones by any node, over mutual TLS;
-- before a new CA signs, a majority of the voters has its key on disk, and every voter that is up.
+- before a new CA signs, a majority of the voters has its key on disk, and every voter that is up. Witnesses get no
+  key. In a hurry those that are up count for that majority: a region may be lost just then.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ class Seen(NamedTuple):
     up: bool
     votes: bool
     standing: Standing | None
+    is_witness: bool = False
 
 
 def next_step(trust: Trust, members: Sequence[Seen], *, patience_over: bool) -> Trust | None:
@@ -87,10 +89,12 @@ def without_authority(trust: Trust, members: Sequence[Seen]) -> list[str]:
     ]
     if not ring.next:
         return lacking
-    voters = [seen for seen in members if seen.votes]
+    voters = [seen for seen in members if seen.votes and not seen.is_witness]
+    witnesses = [seen for seen in members if seen.votes and seen.is_witness and trust.hurry]
     holders = [seen.id for seen in voters if seen.standing is not None and wanted in seen.standing.held]
     unready = [seen.id for seen in voters if seen.up and seen.id not in holders]
-    if not unready and len(holders) <= len(voters) // 2:
+    agreeing = len(holders) + sum(seen.up for seen in witnesses)
+    if not unready and agreeing <= (len(voters) + len(witnesses)) // 2:
         unready = [seen.id for seen in voters if seen.id not in holders]
     return sorted({*lacking, *unready})
 

@@ -1,8 +1,8 @@
 """Certificates of nodes: who signs them, and how the key of the cluster's CA gets to the voters.
 
 The key is on the disks of the voters only, so that any one of them may be lost and nodes can still join. A node that
-has become a voter asks the leader for it over their mutual TLS; nobody else is given it. While a CA is replaced there
-are two keys, and the replicated state says which one signs.
+has become a voter asks the leader for it over their mutual TLS; nobody else is given it, nor is a witness. While a
+CA is replaced there are two keys, and the replicated state says which one signs.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ class Signing:
         barrier: Callable[[], Awaitable[None]] | None = None,
         life_s: float = CERTIFICATE_DAYS * 86400.0,
     ) -> None:
-        """`voters`: ids of those with a vote, as the log here knows them. `barrier`: returns when everything that was
-        accepted before is known here. `life_s`: of the certificates signed here."""
+        """`voters`: ids of those with a vote, as the log here knows them, but for witnesses. `barrier`: returns when
+        everything that was accepted before is known here. `life_s`: of the certificates signed here."""
         self.life_s = life_s
         self._keeper = keeper
         self._calls = calls
@@ -175,7 +175,9 @@ class Signing:
         if self._barrier is not None:
             await self._barrier()
         if caller not in self._voters():
-            raise RequestInvalid(f"{caller} has no vote, so it is not given the key of the CA", status=403)
+            raise RequestInvalid(
+                f"{caller} has no vote, or is a witness, so it is not given the key of the CA", status=403
+            )
         for ca_cert, authority in self._authorities.items():
             if name_of(ca_cert) == payload:
                 log.info(

@@ -47,6 +47,7 @@ class TrustParts:
         neighbours: Neighbours,
         coordinator: Coordinator | None,
         voters: Callable[[], frozenset[str]],
+        witnesses: Callable[[], frozenset[str]] = frozenset,
         certificate_life_s: float,
         own_pki: OwnPki | None = None,
     ) -> None:
@@ -62,7 +63,7 @@ class TrustParts:
             calls=calls,
             watch=watch,
             members=coordinator.members if coordinator is not None else None,
-            voters=voters,
+            voters=lambda: voters() - witnesses(),
             **({"trust": coordinator.trust} if coordinator is not None else {}),
             barrier=coordinator.read_barrier if coordinator is not None else None,
             life_s=certificate_life_s,

@@ -37,6 +37,7 @@ from node.identity.master_keys import ID_BYTES, MasterKeyInvalid, MasterKeys
 from node.values import signal_links
 from node.values.sealing import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, Sealer, TenantKeys
 
+HAS_MASTERS: Final = "vault.has_masters"  # of the leader
 SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
 SECRET_CHARS_MIN: Final = 6
 """A shorter one could not be told from ordinary text, and is guessed quickly."""
@@ -97,9 +98,11 @@ class VaultKeeper(VaultRows):
         coordinator: Coordinator | None,
         masters: MasterKeys | None,
         encrypts: bool = False,
+        is_witness: bool = False,
         rng: random.Random | None = None,
     ) -> None:
-        """`encrypts`: seal the values of tenants that have no data key yet, too."""
+        """`encrypts`: seal the values of tenants that have no data key yet, too. `is_witness`: to have no master key is
+        no mistake here."""
         super().__init__(calls, asker, coordinator)
         self._masters = masters
         self.has_masters: Final = masters is not None
@@ -108,6 +111,11 @@ class VaultKeeper(VaultRows):
         self._keys: dict[str, _Opened] = {}
         self._class_keys: dict[str, bytes] = {}
         self._making: dict[str, asyncio.Lock] = {}
+        self._is_blind = is_witness and masters is None
+        self._no_master = _AT_WITNESS if is_witness else _NO_MASTER
+        self._leader_has_masters = False, float("-inf")  # and when it has said so
+        if coordinator is not None:
+            calls.serve(HAS_MASTERS, self._on_has_masters)
 
     # ---- data keys --------------------------------------------------------------------------------------------
 
@@ -152,6 +160,8 @@ class VaultKeeper(VaultRows):
 
     async def sealer_for_new(self, tenant: str) -> Sealer | None:
         """As `sealer`, for what is about to enter the cluster: with `encrypts` the tenant gets its first key."""
+        if self._is_blind and await self._others_have_masters():
+            raise KeyMissing(self._no_master)
         if self._coordinator is None:
             now = asyncio.get_running_loop().time()
             if now - self._fetched_at.get(tenant, float("-inf")) > _STALE_S:
@@ -164,6 +174,22 @@ class VaultKeeper(VaultRows):
             if self.sealer(tenant) is None:
                 await self.new_data_key(tenant)
             return self.sealer(tenant)
+
+    async def _others_have_masters(self) -> bool:
+        """Then a witness without them takes no value: it could let into the log in plain what others would seal."""
+        has, said_at = self._leader_has_masters
+        now = asyncio.get_running_loop().time()
+        if now - said_at > _STALE_S:
+            try:
+                has = await self._ask(HAS_MASTERS, b"") == b"yes"
+            except RequestInvalid:  # a leader of an earlier release does not say
+                has = True
+            self._leader_has_masters = has, now
+        return has
+
+    async def _on_has_masters(self, caller: str, payload: bytes) -> bytes:
+        self._leading()
+        return b"yes" if self.has_masters else b"no"
 
     async def new_data_key(self, tenant: str) -> str:
         """From here on the tenant's values are sealed under a new key; the older ones stay, to open with. Its id."""
@@ -203,7 +229,7 @@ class VaultKeeper(VaultRows):
                 if self.has_class_key(tenant):
                     continue
                 if self._masters is None:
-                    text = f"what has a `class` or a `subject` is sealed, and {_NO_MASTER}"
+                    text = f"what has a `class` or a `subject` is sealed, and {self._no_master}"
                     raise RequestInvalid(text, code="master_key_needed", status=409)
                 value = self._wrap(tenant, *_CLASS_KEY, self._rng.randbytes(KEY_BYTES))
                 with contextlib.suppress(Conflict):  # another node was faster
@@ -253,7 +279,7 @@ class VaultKeeper(VaultRows):
     def seal_credentials(self, tenant: str, name: str, value: bytes) -> bytes:
         """The secret fields of a connection, as its row has them. Raises RequestInvalid without a master key."""
         if self._masters is None:
-            text = f"the secret fields of a connection are sealed, and {_NO_MASTER}"
+            text = f"the secret fields of a connection are sealed, and {self._no_master}"
             raise RequestInvalid(text, code="master_key_needed", status=409)
         return self._wrap(tenant, "credentials", name, value)
 
@@ -293,14 +319,14 @@ class VaultKeeper(VaultRows):
 
     def _wrap(self, tenant: str, kind: RowKind, name: str, value: bytes) -> bytes:
         if self._masters is None:
-            raise KeyMissing(_NO_MASTER)
+            raise KeyMissing(self._no_master)
         return self._masters.wrap(f"{kind}/{name}/{tenant}", value, self._rng.randbytes(12))
 
     def _unwrap(self, tenant: str, kind: RowKind, name: str, value: bytes) -> bytes:
         if _is_plain(tenant, value):
             return value
         if self._masters is None:
-            raise KeyMissing(_NO_MASTER)
+            raise KeyMissing(self._no_master)
         try:
             return self._masters.unwrap(f"{kind}/{name}/{tenant}", value)
         except MasterKeyInvalid as error:
@@ -343,7 +369,7 @@ class VaultKeeper(VaultRows):
         One row after the other: broken off, it goes on where it was when it is called again.
         """
         if self._masters is None:
-            raise KeyMissing(_NO_MASTER)
+            raise KeyMissing(self._no_master)
         done = 0
         for tenant in await self._tenants():
             await self.catch_up(tenant)
@@ -372,6 +398,10 @@ def _is_plain(tenant: str, value: bytes) -> bool:
     return tenant == CLUSTER and len(value) == signal_links.KEY_BYTES
 
 
+_AT_WITNESS: Final = (
+    "this node is a witness without the master key, so it neither takes nor shows what may be sealed: ask another node "
+    "(`thaiyyal-node members` shows them)"
+)
 _NO_MASTER: Final = (
     "this node has no master key: make one with `thaiyyal-node encryption new-key > FILE`, give the same to every "
     "node, and start them with --master-key-file FILE"

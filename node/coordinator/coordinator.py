@@ -149,6 +149,8 @@ class Coordinator:
         self.signalling = Signalling(self)
         """Signals and decisions."""
         self._log: RaftLog | None = None
+        self.may_lead = True
+        """False on a witness: elected, it proposes, hands out and decides nothing."""
         self._leader_ready = False
         self._in_office = asyncio.Event()
         self._closing = False
@@ -195,7 +197,7 @@ class Coordinator:
             self._loop.call_soon(self._leave_office)
 
     def _take_office(self) -> None:
-        if self._leader_ready and self._log is not None and not self._closing:
+        if self._leader_ready and self._log is not None and self.may_lead and not self._closing:
             self._leader.lead(self._log)
             self._in_office.set()
 

@@ -43,6 +43,7 @@ from node.identity.join_messages import (
     JoinRequest,
 )
 from node.identity.join_tokens import secret_hash
+from node.sites import check_site
 
 log = logging.getLogger(__name__)
 
@@ -240,6 +241,10 @@ class JoinServer:
                 f"at most {_QUEUES_MAX} queues, {_LABELS_MAX} labels and {_TEXT_CHARS_MAX} characters in each",
                 code="member_invalid",
             )
+        try:
+            check_site(request.labels, role=request.role, slots=request.slots)
+        except ValueError as error:
+            raise RequestInvalid(str(error), code="member_invalid") from None
 
     def _refusal(self, error: ThaiyyalError, address: str) -> web.Response:
         code = getattr(error, "detail_code", "") or error.code

@@ -49,6 +49,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.audit.piece": _VOTER,
     "call.erasure.has_keys": _VOTER,
     "call.node.facts": _VOTER,
+    "call.vault.has_masters": _VOTER,
     "call.logs.copy": _VOTER,
     "call.logs.read": _VOTER,
     "call.analytics.days": _VOTER,

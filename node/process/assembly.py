@@ -71,6 +71,7 @@ class Assembly:
                 settings=replace(settings.coordinator, feature_level=schema().level),
                 schema=schema(),
             )
+            coordinator.may_lead = not cluster.site.is_witness
             parts.push_async_callback(coordinator.close)
         self.links = links = Links(settings, home, parts)
         self.place = ApiPlace(settings, links.keeper)
@@ -78,6 +79,7 @@ class Assembly:
         calls, watch = links.calls, links.watch
         self.voter = Voter(coordinator, links) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
+        witnesses = self.voter.witnesses if self.voter is not None else frozenset
         self.payloads = PayloadService(
             node_id=links.node_id,
             directory=directory / "payloads",
@@ -94,6 +96,7 @@ class Assembly:
             coordinator=coordinator,
             masters=settings.master_keys,
             encrypts=settings.encrypt_payloads,
+            is_witness=cluster.site.is_witness,
         )
         self.opening = opening = Opening(self.vault, self.cluster_level)
         self.engine = PayloadEngine(
@@ -124,6 +127,8 @@ class Assembly:
             distances=links.distances,
             coordinator=coordinator,
             voters=voters,
+            witnesses=witnesses,
+            site=cluster.site,
             learners=self.voter.learners if self.voter is not None else frozenset,
             level=self.cluster_level,
             door=self.door,
@@ -177,6 +182,7 @@ class Assembly:
             neighbours=links.neighbours,
             coordinator=coordinator,
             voters=voters,
+            witnesses=witnesses,
             certificate_life_s=cluster.certificate_life_s,
             own_pki=cluster.own_pki,
         )

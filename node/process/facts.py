@@ -45,6 +45,7 @@ class NodeFacts:
             "node_id": links.node_id,
             "cluster_id": links.cluster_id,
             "role": node.settings.cluster.role,
+            **node.settings.cluster.site.shown(),
             "pid": os.getpid(),
             "api": node.place.url,
             "cluster": links.address,

@@ -21,6 +21,7 @@ from node.identity.own_pki import OwnPkiInvalid
 from node.process.advice import after_refusal
 from node.process.founding import CannotEverListen, CannotJoin, CertificateEnded, LogLost
 from node.process.settings import NodeSettings
+from node.site_file import SiteDamaged, SiteRefused
 from node.telemetry.tracing import TracingUnavailable
 from node.worker.user_steps import StepTypesInvalid
 from raft.errors import EntryUnknown, RaftError, StorageFailed
@@ -50,6 +51,7 @@ _SETTINGS: Final = (
     GossipSettingsInvalid,
     OwnPkiInvalid,
     RaftSettingsInvalid,
+    SiteRefused,
     StepTypesInvalid,
     TokenInvalid,
     TracingUnavailable,
@@ -61,6 +63,7 @@ _DATA: Final = (
     IdentityDamaged,
     LevelUnknown,
     LogLost,
+    SiteDamaged,
     StorageFailed,
     StoreDamaged,
     sqlite3.DatabaseError,

@@ -25,6 +25,8 @@ from node.identity.join_messages import JoinRequest
 from node.identity.join_tokens import parse
 from node.identity.own_pki import OwnPkiInvalid
 from node.process.settings import ClusterSettings, NodeSettings
+from node.site_file import remember_site, remembered_site, settled_site
+from node.sites import NOWHERE
 from raft.recovery import identity as name_of
 
 log = logging.getLogger(__name__)
@@ -77,6 +79,30 @@ def node_name(data_dir: Path) -> str:
     return name_of(data_dir, None if (data_dir / "node_id").exists() else secrets.token_hex(8))
 
 
+def with_its_site(settings: NodeSettings) -> NodeSettings:
+    """With the region that the data directory remembers. Blocks; raises SiteRefused, SiteDamaged."""
+    site = settled_site(settings.data_dir, settings.cluster.site)
+    if site == settings.cluster.site:
+        return settings
+    return replace(settings, cluster=replace(settings.cluster, site=site))
+
+
+async def remember_first_region(settings: NodeSettings, welcome: asyncio.Event) -> None:
+    """Of a member that had none: only once the cluster has taken it, so that one which is refused can be corrected.
+    Never returns."""
+    directory = settings.data_dir
+    if await asyncio.to_thread(remembered_site, directory) == NOWHERE:
+        await welcome.wait()
+        try:
+            await asyncio.to_thread(remember_site, directory, settings.cluster.site)
+        except OSError as error:
+            log.warning(
+                "the region cannot be written down: give --region at the next start, too",
+                extra={"event": "node.region_not_kept", "reason": error.strerror or str(error)},
+            )
+    await asyncio.Event().wait()
+
+
 async def establish(settings: NodeSettings, *, address: str) -> Identity:
     """The identity of this node. Its first start founds a cluster, or joins one through `settings.cluster.join`.
 
@@ -105,8 +131,13 @@ async def establish(settings: NodeSettings, *, address: str) -> Identity:
         raise CannotJoin(
             "a worker holds no log and cannot be alone: name a node of the cluster with --join HOST:PORT"
         )
+    if cluster.site.is_witness and not cluster.join:
+        raise CannotJoin(
+            "a witness does not lead, so it founds no cluster: name a node of one with --join HOST:PORT"
+        )
     node_id = await asyncio.to_thread(node_name, directory)
     if not cluster.join:
+        await asyncio.to_thread(remember_site, directory, cluster.site)
         await asyncio.to_thread(_write_durably, directory / FOUNDING)
         days = cluster.certificate_life_s / 86400
         certified = cluster.own_pki.applied_to if cluster.own_pki is not None else None
@@ -128,6 +159,7 @@ async def establish(settings: NodeSettings, *, address: str) -> Identity:
             "a join token is needed for the first start with --join; `thaiyyal-node token create` on a member "
             "prints one"
         )
+    await asyncio.to_thread(remember_site, directory, cluster.site)  # it counts once the identity is there
     joined = await join_cluster(
         directory,
         addresses=cluster.join,

@@ -13,6 +13,7 @@ from typing import Any
 
 from node.coordinator.state.levels import LevelUnknown
 from node.process.failures import PeerFailed, cure_for
+from node.site_file import SiteRefused
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +63,7 @@ class Parts(AsyncExitStack):
                 exc_info=error,
                 extra={"event": "node.part_ended", "part": parts[part]},
             )
-            if isinstance(error, LevelUnknown):
+            if isinstance(error, LevelUnknown | SiteRefused):
                 raise PeerFailed(error.message, cure_for(error)) from error
             reason = f"{type(error).__name__}: {error}" if error is not None else "it returned"
             raise PeerFailed(

@@ -11,9 +11,9 @@ Start                                              Stop (graceful)
  8. the runners start; tasks flow                   8. the log, the links and the stores are closed
  9. a leader is known: the node is ready            9. the lock is given back
 
-A worker has neither stores (4) nor log (7). kill -9 at any point loses nothing that was acknowledged; the order only
-makes the next start quick and clients happy. A background part that ends by itself ends the node, with an error that
-names it (`PeerFailed`).
+A worker has neither stores (4) nor log (7), a witness no runners (8). kill -9 at any point loses nothing that was
+acknowledged; the order only makes the next start quick and clients happy. A background part that ends by itself ends
+the node, with an error that names it (`PeerFailed`).
 
 `_start` is the left column, `_drain` the right one up to 7. The rest is closed in the reverse order of its opening,
 which is all that a start that failed needs (`Parts`).
@@ -45,7 +45,14 @@ from node.process.api_place import host_and_port
 from node.process.assembly import Assembly
 from node.process.facts import NodeFacts, step_types
 from node.process.failures import explain_start_failure
-from node.process.founding import check_ports, establish, free_port, numeric_address
+from node.process.founding import (
+    check_ports,
+    establish,
+    free_port,
+    numeric_address,
+    remember_first_region,
+    with_its_site,
+)
 from node.process.links import Home
 from node.process.memory import give_back_memory
 from node.process.parts import Parts
@@ -108,6 +115,7 @@ class Peer:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         asyncio.get_running_loop().set_exception_handler(parts.on_loop_exception)
         parts.callback(DirectoryLock(directory).release)
+        settings = self._settings = with_its_site(settings)
         if os.getcwd() not in sys.path:
             sys.path.insert(0, os.getcwd())  # --load finds modules beside the user, as `python -m` does
         imported = set(sys.modules)
@@ -133,11 +141,14 @@ class Peer:
             journal = await voter.open_log(settings, links.address, control=node.control, trust=node.trust)
             parts.run("log", journal.wait_stopped())
             parts.run("coordinator", voter.coordinator.serve())
+        if settings.cluster.site.region:
+            parts.run("region", remember_first_region(settings, node.runners.agent.welcome))
         parts.run("control", node.control.run())
         parts.run("trust", node.trust.run())
         parts.run("payloads", node.payloads.run())
         for name, part in node.background.items():
-            parts.run(name.replace("_", " "), part.run())
+            if not (part.is_for_leading and settings.cluster.site.is_witness):
+                parts.run(name.replace("_", " "), part.run())
         if node.tracer is not None:
             parts.run("traces", node.tracer.run())
         self._reason = "starting: starting the runners"
@@ -229,6 +240,7 @@ class Peer:
                 "cluster": self.cluster_address,
                 "node_id": node.links.node_id,
                 "role": self._settings.cluster.role,
+                **self._settings.cluster.site.shown(),
                 "data_dir": str(self._settings.data_dir),
                 "slots": self._settings.slots,
                 "executions": stats.get("executions_live", 0),

@@ -24,6 +24,7 @@ from node.process.links import VERSION, Links
 from node.process.parts import Parts
 from node.process.settings import NodeSettings
 from node.process.spans import tell_task
+from node.site_file import SiteRefused
 from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
 from node.worker.connections.gate import Gate
@@ -74,6 +75,7 @@ class Runners:
         self._means = partial(
             means_of, settings.worker, user_types, masters.ids() if masters is not None else ()
         )
+        is_witness = settings.cluster.site.is_witness
         holding = Holding(settings.worker, max(settings.slots, settings.slots_max))
         self.agent = agent = WorkerAgent(
             links.tasks,
@@ -86,8 +88,8 @@ class Runners:
                 queues=list(settings.cluster.queues) or None,
                 labels=settings.cluster.told_labels(),
                 level=schema().level,
-                means=self._means(NOT_MEASURED),
-                offer=holding.offer,
+                means=None if is_witness else self._means(NOT_MEASURED),
+                offer=None if is_witness else holding.offer,
             ),
             on_leader=links.watch.set,
             on_time=coordinator.leader.observe_time if coordinator is not None else None,
@@ -96,7 +98,9 @@ class Runners:
             on_vault_meanwhile=self._follow_vault,
             clock=clocks.elapsed,
         )
+        agent.on_misplaced = lambda reason: parts.fail(SiteRefused(reason))
         parts.callback(agent.close)
+        links.silence.agent = agent
         self.payloads = PayloadPool(payloads, agent.outcomes, vault=vault)
         parts.callback(self.payloads.close)
         door.serve("connect", Gate(door, settings.worker).for_request)

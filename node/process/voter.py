@@ -19,6 +19,7 @@ from node.links import LinkClass, MeshTransport
 from node.process.founding import is_founding, log_has_begun
 from node.process.links import Links
 from node.process.settings import NodeSettings
+from node.sites import site_of
 from node.telemetry.figures import LogMeter
 from raft.driver import Raft
 from raft.effects import RoleChanged
@@ -40,6 +41,7 @@ class Voter:
         self._watch = links.watch
         self._log: Raft | None = None
         links.distances.log_status = self.status
+        coordinator.leader.placing.ways = links.distances
         ReplicaCalls(
             node_id=links.node_id,
             coordinator=coordinator,
@@ -81,7 +83,11 @@ class Voter:
             node_id=self._mesh.node_id,
             initial_voters={self._mesh.node_id: address} if self.has_founded else {},
             transport=MeshTransport(self._mesh),
-            settings=replace(settings.raft, phase_s=phase_s(asyncio.get_running_loop()) - AHEAD_S),
+            settings=replace(
+                settings.raft,
+                phase_s=phase_s(asyncio.get_running_loop()) - AHEAD_S,
+                is_reluctant=not coordinator.may_lead,
+            ),
             listener=partial(self._on_event, control),
             meter=self.meter,
         )
@@ -113,6 +119,16 @@ class Voter:
         """By the log here."""
         return frozenset() if self._log is None else frozenset(self._log.status().voters)
 
+    def witnesses(self) -> frozenset[str]:
+        """Those of the voters that are."""
+        return frozenset(filter(self._is_witness, self.voters()))
+
+    def _is_witness(self, node_id: str) -> bool:
+        if node_id == self._mesh.node_id:  # its replica may not have come to its own admission yet
+            return not self.coordinator.may_lead
+        member = self.coordinator.state.membership.members.get(node_id)
+        return member is not None and site_of(member.labels).is_witness
+
     def learners(self) -> frozenset[str]:
         """By the log here."""
         return frozenset() if self._log is None else frozenset(self._log.status().learners)
@@ -120,7 +136,9 @@ class Voter:
     def _on_event(self, control: ClusterControl, event: Event) -> None:
         self.coordinator.on_raft_event(event)
         if isinstance(event, RoleChanged) and not self._knows_better(event):
-            self._watch.set(event.leader_id, event.term)
+            # A witness that is elected only passes the log on: requests wait for the next one, as in an election.
+            leader = event.leader_id
+            self._watch.set(None if leader is None or self._is_witness(leader) else leader, event.term)
         control.steering.poke()
 
     def _knows_better(self, event: RoleChanged) -> bool:

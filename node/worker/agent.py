@@ -152,6 +152,7 @@ class WorkerAgent:
         self._pool: Pool | None = None
         self._busy: Callable[[], float] | None = None
         self._draining = False
+        self._is_silent = False
         self._gone_at: float | None = None
         rng = rng or random.SystemRandom()
         self.session: Final = f"{rng.getrandbits(64):016x}"
@@ -177,6 +178,10 @@ class WorkerAgent:
         self._nothing_owed = asyncio.Event()
         self._nothing_owed.set()
         self._closed = False
+        self.welcome: Final = asyncio.Event()
+        """Set once the cluster has what this node says of itself."""
+        self.on_misplaced: Callable[[str], None] | None = None
+        """With the leader's reason, when the cluster does not have this node where it says to stand."""
         self.refused_total = 0
         self.writes_stopped_total = 0
         port.serve_agent(self)
@@ -211,6 +216,22 @@ class WorkerAgent:
         if within_s is not None:
             self._gone_at = self._clock() + within_s
         self._send_heartbeat()
+
+    def fall_silent(self) -> list[TaskKey]:
+        """Start no task, and say nothing to any leader. The attempts whose end no leader has taken."""
+        self._is_silent = True
+        self._epoch += 1  # tasks that are under way are refused
+        self._reported = self._welcomed = False
+        ended = [key_of_outcome(outcome) for batch in self._unacked.values() for outcome in batch]
+        if self._pool is None:
+            return ended
+        running = self._pool.running()
+        self._pool.give_back(running)
+        return [*running, *ended]
+
+    def speak_again(self) -> None:
+        """The leader gets a report with the next heartbeat, or when it calls."""
+        self._is_silent = False
 
     @property
     def _left_s(self) -> float | None:
@@ -273,7 +294,10 @@ class WorkerAgent:
             case Welcome():
                 if message.epoch == self._epoch:
                     self._welcomed = self._accepted = True
+                    self.welcome.set()
                     self._send_heartbeat()
+            case Refusal(is_misplaced=True) if self.on_misplaced is not None:
+                self.on_misplaced(message.reason)
             case Refusal():
                 log.warning(
                     "the leader gives this node no tasks",
@@ -319,6 +343,9 @@ class WorkerAgent:
 
     def _report(self) -> None:
         assert self.leader_id is not None
+        if self._is_silent:
+            self._send_heartbeat()  # none leaves, and the next look is timed
+            return
         self._epoch += 1
         self._welcomed = False
         self._sent_at.clear()

@@ -65,11 +65,12 @@ class Welcome(Struct, frozen=True, array_like=True, tag=2):
     epoch: int
 
 
-class Refusal(Struct, frozen=True, array_like=True, tag=3):
+class Refusal(Struct, frozen=True, array_like=True, tag=3, omit_defaults=True):
     """This node gets no tasks."""
 
     term: int
     reason: str
+    is_misplaced: bool = False  # the cluster does not have it where it says to stand: it ends
 
 
 class Tasks(Struct, frozen=True, array_like=True, tag=4):

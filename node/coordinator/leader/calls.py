@@ -27,6 +27,7 @@ _JOIN_STATUS: Final = {  # what a membership is refused for -> HTTP status
     "member_exists": 409,
     "member_removed": 403,
     "member_role": 409,
+    "member_site": 409,
     "member_unknown": 403,
     "level_too_low": 409,
 }

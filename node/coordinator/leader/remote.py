@@ -32,6 +32,7 @@ from node.coordinator.leader.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Answer, Refused
 from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.member_sites import SITE_REFUSED
 from node.coordinator.state.members import Member, Role
 from node.errors import RequestInvalid, ThaiyyalError
 from node.offer import Offer
@@ -194,7 +195,12 @@ class RemoteWorkers:
         membership = self._leader.membership
         up = [member.id for member in membership.members.values() if member.up]
         removed_last = max(membership.removed.values(), default=float("-inf"))
-        return TakeOver(up, provable=bool(membership.members), doubt_before=removed_last)
+        return TakeOver(
+            up,
+            provable=bool(membership.members),
+            doubt_before=removed_last,
+            without_writes=self._leader.placing.without_writes(),
+        )
 
     def _on_office(self, leads: bool) -> None:
         if not leads:
@@ -323,14 +329,14 @@ class RemoteWorkers:
             self._decide_if_ripe()
         self._spawn(self._admit(remote, report), f"admit {peer}")
 
-    def _refuse(self, peer: str, reason: str) -> None:
+    def _refuse(self, peer: str, reason: str, *, is_misplaced: bool = False) -> None:
         if self._refused.get(peer) != reason:
             self._refused[peer] = reason
             log.warning(
                 "a node gets no tasks",
                 extra={"event": "coordinator.worker_refused", "worker_id": peer, "reason": reason},
             )
-        self._port.send(peer, Refusal(self._term, reason))
+        self._port.send(peer, Refusal(self._term, reason, is_misplaced))
 
     def _attach(self, remote: _Remote) -> None:
         info = remote.report.info
@@ -425,7 +431,7 @@ class RemoteWorkers:
                         self._lose(remote, answer.message, is_down=False)
                     else:
                         del self._remotes[peer]
-                    self._refuse(peer, answer.message)
+                    self._refuse(peer, answer.message, is_misplaced=answer.code == SITE_REFUSED)
                 return
             break
         if not self._is_current(remote, report):

@@ -55,7 +55,7 @@ async def admit(coordinator: Coordinator, token_hash: bytes, member: Member) -> 
     node with the same key and token may ask again.
 
     Raises RequestInvalid with the `detail_code` token_unknown, token_expired, token_used, token_role,
-    member_exists, member_removed or level_too_low; Overloaded.
+    member_exists, member_removed, member_site or level_too_low; Overloaded.
     """
     admitted: Member = await coordinator.propose(
         c.Admit(token_hash, member),
@@ -80,7 +80,8 @@ async def member_up(
 ) -> Member:
     """A member has reported; with no members at all it is the founder.
 
-    Raises RequestInvalid with the `detail_code` member_unknown, member_removed, member_role or level_too_low.
+    Raises RequestInvalid with the `detail_code` member_unknown, member_removed, member_role, member_site or
+    level_too_low.
     """
     command = c.MemberUp(id, address, api_address, role, version, slots, queues, labels or {}, level)
     member: Member = await coordinator.propose(

@@ -145,17 +145,12 @@ class Membership:
     def admit(self, token_hash: bytes, member: Member, now: float, limits: MembersLimits) -> Member:
         """Let a node in, by one use of a token. The same node with the same key and token asks again for free: it may
         have died before it stored the answer."""
-        if member.id in self.removed:
-            text = f"node {member.id} was removed from this cluster; join with an empty data directory"
-            raise Refusal("member_removed", text)
+        self.check_token(token_hash, member, now)
         known = self.members.get(member.id)
         if known is not None:
-            if not member.key or (known.key, known.token) != (member.key, token_hash):
-                text = f"a node {member.id} is a member already; join with an empty data directory"
-                raise Refusal("member_exists", text)
             again = replace(_described(member, known), role=known.role)
             return self._put_member(known, again, limits)
-        token = self._usable_token(token_hash, member.role, now)
+        token = self.tokens[token_hash]
         joined = replace(
             member, joined_at=now, up=False, draining=False, gone_by=None, paused=None, token=token_hash
         )
@@ -163,7 +158,19 @@ class Membership:
         self.tokens[token_hash] = replace(token, uses_left=token.uses_left - 1)
         return joined
 
-    def _usable_token(self, token_hash: bytes, role: Role, now: float) -> Token:
+    def check_token(self, token_hash: bytes, member: Member, now: float) -> None:
+        """Refuses whom this token does not let in."""
+        if member.id in self.removed:
+            text = f"node {member.id} was removed from this cluster; join with an empty data directory"
+            raise Refusal("member_removed", text)
+        known = self.members.get(member.id)
+        if known is None:
+            self._check_usable(token_hash, member.role, now)
+        elif not member.key or (known.key, known.token) != (member.key, token_hash):
+            text = f"a node {member.id} is a member already; join with an empty data directory"
+            raise Refusal("member_exists", text)
+
+    def _check_usable(self, token_hash: bytes, role: Role, now: float) -> None:
         token = self.tokens.get(token_hash)
         if token is None:
             raise Refusal(
@@ -179,7 +186,6 @@ class Membership:
         if token.role not in ("any", role):
             text = f"the join token is for role {token.role}, the node asks for {role}"
             raise Refusal("token_role", text)
-        return token
 
     def up(self, member: Member, now: float, limits: MembersLimits) -> Member:
         """A member reports, with what it offers now. With no members at all it is the founder."""

@@ -118,7 +118,7 @@ class Answering:
         await coordinator.read_barrier()
         is_idle = not coordinator.leader.proposing.commands_under_way  # else these have their time already
         now = coordinator.cluster_clock.now() if is_idle else coordinator.state.now
-        place = Place(coordinator.replica.applied_index, now, sorted(self._node.voters()))
+        place = Place(coordinator.replica.applied_index, now, sorted(self._node.full_voters()))
         return msgspec.msgpack.encode(place)
 
     async def _on_standing(self, caller: str, payload: bytes) -> bytes:

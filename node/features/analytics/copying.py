@@ -95,7 +95,7 @@ class Copying:
             await self._looked.wait()
 
     def _others(self) -> frozenset[str]:
-        voters, own = self._node.voters(), self._node.node_id
+        voters, own = self._node.full_voters(), self._node.node_id
         return voters - {own} if own in voters or own in self._node.learners() else frozenset()
 
     async def run(self) -> None:

@@ -55,7 +55,8 @@ class _Head(Struct, frozen=True):
 
 
 class TablesOfCluster:
-    """Owner of this node's files and processes. `upkeep`, `copying`: None on a node without a history."""
+    """Owner of this node's files and processes. `upkeep`, `copying`: None on a node without a history, and on a
+    witness."""
 
     def __init__(self, node: Around) -> None:
         self.node = node
@@ -66,7 +67,7 @@ class TablesOfCluster:
         self.copying: Copying | None = None
         self._answering: Answering | None = None
         self._voters: list[str] = []  # as a leader has said last
-        if (coordinator := node.coordinator) is not None:
+        if (coordinator := node.coordinator) is not None and not node.site.is_witness:
             self.upkeep = Upkeep(self.folder, node.cluster_id, coordinator)
             self.copying = Copying(node, coordinator, self.upkeep)
             self._answering = Answering(node, coordinator, self.upkeep, self.copying, self.readers)
@@ -115,13 +116,13 @@ class TablesOfCluster:
         return read_without_tables(self.readers, self.folder, inquiry, whose)
 
     async def voters(self) -> list[str]:
-        """As far as this node knows."""
+        """Those that keep tables, as far as this node knows."""
         node = self.node
         if node.node_id in node.voters():
-            return sorted(node.voters())
+            return sorted(node.full_voters())
         if (place := await place_of_leader(node)) is not None:
             self._voters = place.voters
-        return self._voters or sorted(node.voters())
+        return self._voters or sorted(node.full_voters())
 
     async def standing_of(self, voter: str) -> Standing:
         """Raises ThaiyyalError."""

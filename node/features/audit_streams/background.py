@@ -77,6 +77,8 @@ class _Running:
 class Streamer(Part):
     """Owner of the feeds of one node."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

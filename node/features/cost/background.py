@@ -22,6 +22,8 @@ LOOK_S: Final = 10.0
 class Counting(Part):
     """Of one node."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

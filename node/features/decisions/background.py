@@ -69,6 +69,8 @@ class _Keyed(msgspec.Struct):
 class Decisions(Part):
     """Implements `node.api.holding.Holding`."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

@@ -17,6 +17,8 @@ LOOK_S: Final = 600.0
 class Expiry(Part):
     """Of one node."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

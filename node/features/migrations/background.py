@@ -47,6 +47,8 @@ AGAIN_S: Final = 0.5
 class Migrator(Part):
     """Owner of the lines of executions that wait for their turn."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

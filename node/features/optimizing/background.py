@@ -21,6 +21,8 @@ from node.features.optimizing.state import BOOKS
 class Optimizing(Part):
     """Of one node."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part. Features are made in the order of their names: analytics is there, if the node has it."""

@@ -17,6 +17,7 @@ from node.features.packages.environments import Environments
 from node.features.packages.folders import Folders
 from node.features.packages.machines import Machine, Machines, own_machine
 from node.features.packages.spreading import FOLLOW, Spreading
+from node.sites import site_of
 
 MACHINE: Final = "packages.machine"
 MACHINES: Final = "packages.machines"
@@ -57,6 +58,11 @@ class StepPackages(Part):
 
     def check_may_add(self) -> None:
         """Before anything is stored or tried. Raises RequestInvalid, Conflict, Unavailable."""
+        if self.node.site.is_witness:
+            text = "a witness runs no code, so it cannot try a package: ask another node that may vote"
+            raise RequestInvalid(
+                f"{text} (`thaiyyal-node members` shows them)", code="role_forbidden", status=403
+            )
         if self.node.coordinator is None:
             text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node members` shows them)"
             raise RequestInvalid(text, code="role_forbidden", status=403)
@@ -82,6 +88,8 @@ class StepPackages(Part):
             await asyncio.sleep(_AGAIN_S)
 
     async def _follow(self) -> dict[str, str]:
+        if self.node.site.is_witness:
+            raise Unavailable("a witness has no packages")
         if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, and every folder unwanted
             raise Unavailable("this node has not heard of the cluster's feature level yet")
         return await self.environments.follow()
@@ -99,7 +107,11 @@ class StepPackages(Part):
         leader = self.node.coordinator
         if leader is None or not leader.is_leading:
             raise Unavailable("the leader has changed")
-        members = dict(leader.state.membership.members)
+        members = {
+            id: each
+            for id, each in leader.state.membership.members.items()
+            if not site_of(each.labels).is_witness
+        }
         kinds: dict[str, tuple[Machine, list[str]]] = {}
 
         async def ask(id: str) -> None:

@@ -18,6 +18,7 @@ from node.errors import Conflict, NotFound
 from node.features.packages import state
 from node.features.packages.state import Need, needs_of, of_tenant, versions_with, why_needed
 from node.rights.permissions import Permission, permits
+from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -48,7 +49,9 @@ class WhoHas(Question[dict[str, list[OnNode]]], frozen=True, tag=3):
     pins: list[str]
 
     async def answer(self, leader: Coordinator) -> dict[str, list[OnNode]]:
-        members = sorted(leader.state.membership.members)
+        members = sorted(
+            id for id, each in leader.state.membership.members.items() if not site_of(each.labels).is_witness
+        )
         return {pin: [_on_node(leader, id, pin) for id in members] for pin in self.pins}
 
 

@@ -15,6 +15,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.workers import UNPACKING, Worker
 from node.errors import ThaiyyalError
 from node.links import Calls
+from node.sites import site_of
 
 FOLLOW: Final = "packages.follow"
 
@@ -45,7 +46,7 @@ class Spreading:
             while True:
                 self._news.clear()
                 for worker in self._scheduler.workers.values() if self._coordinator.state.packages else ():
-                    if worker not in self._accompanied:
+                    if worker not in self._accompanied and not site_of(worker.labels).is_witness:
                         self._accompanied[worker] = asyncio.Event()
                         group.create_task(self._accompany(worker), name=f"packages of {worker.id}")
                 await self._news.wait()

@@ -27,6 +27,8 @@ _RELEASES_AT_ONCE: Final = 20  # their commands share entries of the log
 class Judging(Part):
     """Of one node."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

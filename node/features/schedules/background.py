@@ -66,6 +66,8 @@ _FOR_A_MOMENT: Final = (Overloaded, StorageFull, Unavailable, OutcomeUnknown, No
 class Timekeeper(Part):
     """Owner of what is due now."""
 
+    is_for_leading = True
+
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""

@@ -49,7 +49,7 @@ class StepNames(Part):
         self._last: Published | None = None
         self._keeping: Keeping | None = None
         self._signing: Signing | None = None
-        if node.coordinator is not None:
+        if node.coordinator is not None and not node.site.is_witness:
             self._keeping = Keeping(node, node.coordinator)
             self._signing = Signing(node, node.coordinator, self._keeping)
         node.door.serve("token", self._token)

@@ -2,7 +2,8 @@
 rotation.py.
 
 A new key is on the disks of a majority before the log names it, so whoever leads next has it or can ask for it. Keys
-travel between voters over their mutual TLS, and nowhere else.
+travel between voters over their mutual TLS, and nowhere else. A witness gets none: it counts for that majority only
+when too few of the others answer, as when a region is lost.
 """
 
 from __future__ import annotations
@@ -137,7 +138,7 @@ class Keeping:
 
     def _voters(self) -> list[str]:
         """The leader first. One that was removed may have its vote for a moment longer."""
-        voters = self._node.voters() - self._coordinator.state.membership.removed.keys()
+        voters = self._node.full_voters() - self._coordinator.state.membership.removed.keys()
         return sorted(voters, key=lambda voter: (voter != self._node.watch.leader_id, voter))
 
     def _wanted(self) -> list[str]:
@@ -221,7 +222,8 @@ class Keeping:
     async def _spread(self, keys: PrivateKeys) -> None:
         """Returns when a majority has them; the others ask when the log names them. Raises Unavailable."""
         others = [voter for voter in self._voters() if voter != self._node.node_id]
-        lacking = (len(others) + 1) // 2
+        witnesses = len(self._node.witnesses())
+        lacking = (len(others) + witnesses + 1) // 2
         calls = [asyncio.create_task(self._hand_over(voter, keys), name="names.keep") for voter in others]
         why = ""
         try:
@@ -234,7 +236,7 @@ class Keeping:
         finally:
             for call in calls:
                 call.cancel()
-        if lacking:
+        if lacking > witnesses:
             raise Unavailable(f"fewer than a majority of the voters keep a new key: {why}")
 
     async def _hand_over(self, voter: str, keys: PrivateKeys) -> str:
@@ -275,7 +277,9 @@ class Keeping:
         """`payload`: the id of a key."""
         await self._coordinator.read_barrier()
         if caller not in self._voters():
-            raise Forbidden(f"{caller} has no vote, so it is not given the keys of steps' names")
+            raise Forbidden(
+                f"{caller} has no vote, or is a witness, so it is not given the keys of steps' names"
+            )
         keys = await self._keyring.get(payload.decode(errors="replace"))
         if keys is None:
             raise NotFound("these keys are not here")

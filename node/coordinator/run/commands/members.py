@@ -5,7 +5,8 @@ from __future__ import annotations
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
-from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.levels import COST_LEVEL, REGIONS_LEVEL
+from node.coordinator.state.member_sites import check_member_site
 from node.coordinator.state.members import Member, Paused, Role, Token, TokenRole, token_id
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.trust import Trust
@@ -51,6 +52,9 @@ class Admit(Command, frozen=True, tag=16):
 
     def apply(self, t: Transition) -> Answer:
         _check_level(t, self.member)
+        if t.state.level >= REGIONS_LEVEL:  # who has no token is told nothing of regions
+            t.state.membership.check_token(self.token_hash, self.member, t.now)
+            check_member_site(t.state.membership.members, self.member)
         return t.state.membership.admit(self.token_hash, self.member, t.now, t.state.limits.members)
 
     def told(self) -> Told:
@@ -85,6 +89,8 @@ class MemberUp(Own, frozen=True, tag=17):
             offer=self.offer,
         )
         _check_level(t, member)
+        if t.state.level >= REGIONS_LEVEL:
+            check_member_site(t.state.membership.members, member)
         _count_node_time(t)
         return t.state.membership.up(member, t.now, t.state.limits.members)
 

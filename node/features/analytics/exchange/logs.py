@@ -201,7 +201,10 @@ class _Following:
     async def _fetch(self, row: ImportedLog) -> str:
         """Why it has not come; "": it has."""
         node = self._node
-        sources = [(row.node, OFFERED), *((voter, FILE) for voter in sorted(node.voters() - {node.node_id}))]
+        sources = [
+            (row.node, OFFERED),
+            *((voter, FILE) for voter in sorted(node.full_voters() - {node.node_id})),
+        ]
         sources.sort(key=lambda source: source[0] != node.node_id and not node.calls.reaches(source[0]))
         reason = "no node has its files; import it again, or delete it"
         for source, method in sources:

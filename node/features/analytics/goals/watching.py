@@ -65,7 +65,7 @@ class Watching:
     async def run(self) -> None:
         """Until cancelled; or it has nothing to do on this node."""
         node, coordinator = self._node, self._node.coordinator
-        while coordinator is not None:
+        while coordinator is not None and not node.site.is_witness:
             if GOALS.of(coordinator.state) and node.node_id in node.voters():
                 await self._round(coordinator)
                 await until_beat(LOOK_S)

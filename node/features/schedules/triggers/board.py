@@ -11,6 +11,7 @@ from node.coordinator.leader.scheduler import labels_of
 from node.features.schedules.rows import Key
 from node.features.schedules.triggers.rows import Trigger
 from node.features.schedules.triggers.wire import Duty, Failure, Report
+from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.cluster.facts import CallFace
@@ -72,12 +73,14 @@ def why_no_node(leader: Coordinator, needs: Needs) -> str:
         return f"its queue {needs.queue!r} is paused"
     texts = []
     for id, worker in sorted(leader.leader.scheduler.workers.items()):
-        if not worker.accepts(needs.queue, needs.required):
+        if site_of(worker.labels).is_witness or not worker.accepts(needs.queue, needs.required):
             continue
         if why := worker.why_lacks(needs.pin):
             texts.append(f"{id} lacks {needs.pin}: {why}")
         elif _is_walled(leader, needs) and not worker.has_walls:
             texts.append(f"{id} has no walls, which `connect` rules need: {worker.why_no_walls}")
+        elif worker.is_drained:
+            texts.append(f"{id} stands in region {worker.region}, which is drained")
         else:
             texts.append(f"{id} is paused, drains or does not answer")
     labels = "".join(f" and has the label {name}={value}" for name, value in needs.required)

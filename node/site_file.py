@@ -1,0 +1,83 @@
+"""What a data directory remembers of where its node stands: the region, and that it is a witness.
+
+A node without a region has no such file. `--home` is a wish, and is not remembered.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Final
+
+from node.errors import ThaiyyalError
+from node.sites import NOWHERE, Site, moved
+from workflow.regions import checked_region
+
+SITE_FILE: Final = "site.json"
+_FILE_BYTES_MAX: Final = 4096
+
+
+class SiteRefused(ThaiyyalError):
+    """The node cannot stand where its options say; nothing was changed."""
+
+    code = "site_refused"
+    definite = True
+
+
+class SiteDamaged(ThaiyyalError):
+    """The file is there, and is not what a node wrote."""
+
+    code = "site_damaged"
+    definite = True
+
+
+def remembered_site(data_dir: Path) -> Site | None:
+    """None: the directory is nobody's yet, whatever a first start that failed has left. Raises SiteDamaged, OSError."""
+    if not any(os.path.exists(data_dir / name) for name in ("security/cluster.json", "security.old", "raft")):
+        return None
+    path = data_dir / SITE_FILE
+    try:
+        with path.open("rb") as file:
+            kept = json.loads(file.read(_FILE_BYTES_MAX))
+        return Site(checked_region(kept["region"]), kept.get("witness") is True)
+    except FileNotFoundError:
+        return NOWHERE
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise SiteDamaged(
+            f'{path} is damaged. It has one line: {{"region": "NAME"}}, of a witness {{"region": "NAME", "witness": '
+            "true}; `thaiyyal-node members` at another node shows what this one is"
+        ) from None
+
+
+def settled_site(data_dir: Path, asked: Site) -> Site:
+    """With the region that the directory remembers, if `asked` names none. Raises SiteRefused, SiteDamaged, OSError."""
+    known = remembered_site(data_dir)
+    if known is None:
+        return asked
+    site = asked._replace(region=asked.region or known.region)
+    if why := moved(f"the node in {data_dir}", known, site):
+        raise SiteRefused(why)
+    return site
+
+
+def remember_site(data_dir: Path, site: Site) -> None:
+    """Durable when it returns. Raises OSError."""
+    path = data_dir / SITE_FILE
+    if site.region:
+        kept = {"region": site.region, **({"witness": True} if site.is_witness else {})}
+        fresh = path.with_name(f"{SITE_FILE}.new")
+        with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+            file.write(json.dumps(kept) + "\n")
+            file.flush()
+            os.fsync(file.fileno())
+        fresh.replace(path)
+    elif path.exists():
+        path.unlink()
+    else:
+        return
+    descriptor = os.open(data_dir, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
