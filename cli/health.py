@@ -13,18 +13,20 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from cli import audit_health, audit_stream_health, step_health, trigger_health
+from cli import audit_health, audit_stream_health, region_health, step_health, trigger_health
 from cli.agreements import moment_text
 from cli.analytics import health as analytics_health
 from cli.findings import Finding
 from cli.output import one_line, some
 from cli.probes import closed_ports, data_directory, sync_s
 from cli.questions import IMPATIENT
+from cli.region_lines import name_text
 from cli.templates import origins
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
 from thaiyyal.packages import Package
+from thaiyyal.regions import Regions
 from thaiyyal.schedules import Calendar
 from thaiyyal.triggers import Trigger
 
@@ -46,6 +48,7 @@ class Facts:
     cluster: Cluster | None = None
     cluster_error: str = ""
     members: Sequence[Member] = ()
+    regions: Regions | None = None  # if a node names one
     clocks: Mapping[str, float] = field(default_factory=dict)
     clock_errors: Mapping[str, str] = field(default_factory=dict)
     statuses: Mapping[str, Mapping[str, Any]] = field(
@@ -81,6 +84,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         async with Client(addresses, retry=_ONE_MORE_TIME) as client:
             cluster = await client.cluster.view()
             members = await client.cluster.members()
+            regions = await region_health.gather(client, members)
             calendars, urgent = await _calendars(client), await _urgent(client)
             reach = await _reach(client) if cluster.leader_id is not None else None
             packages = await _packages(client) if cluster.leader_id is not None else ()
@@ -100,6 +104,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         status=status,
         cluster=cluster,
         members=members,
+        regions=regions,
         clocks=clocks,
         clock_errors=errors,
         calendars=calendars,
@@ -199,7 +204,9 @@ def examine(facts: Facts) -> list[Finding]:
             )
         )
     else:
-        found += [_leader(facts.cluster), _voters(facts.cluster), _stuck(facts.cluster)]
+        is_drilled = region_health.is_only_the_drill(facts.regions)
+        found += [_leader(facts.cluster), _voters(facts.cluster, is_drilled=is_drilled)]
+        found += [*region_health.findings(facts.regions, facts.members, facts.now), _stuck(facts.cluster)]
         found += [_trust(facts.cluster)] if facts.cluster.trust else []
     found += [
         _rescued(facts),
@@ -221,7 +228,8 @@ def examine(facts: Facts) -> list[Finding]:
     found += origins.findings(facts.made)
     found += [_agreements(facts)] if facts.urgent else []
     found += audit_health.findings(facts.audit, facts.now) + audit_stream_health.findings(facts.streams)
-    alike = [m.id for m in facts.members if m.status == "up" and m.version == facts.status.get("version")]
+    working = [member for member in facts.members if member.status == "up" and not member.witness]
+    alike = [member.id for member in working if member.version == facts.status.get("version")]
     found += analytics_health.findings(facts.analytics, facts.now, alike)
     found += [_ports(facts), _disk_speed(facts), _disk_free(facts)]
     return found
@@ -259,7 +267,7 @@ def _leader(cluster: Cluster) -> Finding:
     return Finding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")
 
 
-def _voters(cluster: Cluster) -> Finding:
+def _voters(cluster: Cluster, *, is_drilled: bool = False) -> Finding:
     check, losses = "losses survived", cluster.losses_survived
     live = f"{cluster.voters_live} of {cluster.voters} voters live"
     if cluster.voters != cluster.voters_wanted:
@@ -271,6 +279,8 @@ def _voters(cluster: Cluster) -> Finding:
         )
     if losses < 0:
         return Finding(check, "fail", f"there is no majority: {live}", "Start the missing voters." + coming)
+    if is_drilled and cluster.voters_live < cluster.voters:
+        return Finding(check, "ok", f"{live}; the others are silent in a drill")
     if losses == 0:
         more = "Start the voters that are down, or let more nodes join: `thaiyyal-node token create`."
         return Finding(check, "warn", f"the loss of any voter stops the cluster: {live}", more + coming)
@@ -326,19 +336,20 @@ def _rescued(facts: Facts) -> Finding:
 def _members(facts: Facts) -> Finding:
     if not facts.members:
         return Finding("nodes", "unknown", "not known: no node told who the members are")
-    ill = [member for member in facts.members if member.status in ("down", "deaf", "unknown")]
+    away = region_health.away(facts.regions)
+    members = [member for member in facts.members if member.region not in away]
+    ill = [member for member in members if member.status in ("down", "deaf", "unknown")]
     here = (
         ""
         if _leads(facts) or facts.cluster is None
         else f" (as {facts.cluster.answered_by or 'the node'} sees it)"
     )
     if not ill:
-        on_the_way = [member for member in facts.members if member.status == "joining" or member.draining]
+        on_the_way = [member for member in members if member.status == "joining" or member.draining]
         also = f", {len(on_the_way)} joining or draining" if on_the_way else ""
-        count = (
-            "1 node, and it is up" if len(facts.members) == 1 else f"{len(facts.members)} nodes, none down"
-        )
-        return Finding("nodes", "ok", f"{count}{also}{here}")
+        count = "1 node, and it is up" if len(members) == 1 else f"{len(members)} nodes, none down"
+        outside = f"outside of {some(map(name_text, away))}: " if away else ""
+        return Finding("nodes", "ok", f"{outside}{count}{also}{here}")
     texts = [
         f"{member.id} at {member.address} is {'not known' if member.status == 'unknown' else member.status}"
         f"{f' ({member.detail})' if member.detail else ''}"
@@ -469,6 +480,7 @@ def _waiting(facts: Facts) -> Finding:
     if unfit:
         texts = [
             f"{reason['waiting']} tasks of queue {reason.get('queue') or 'default'}{_labels_text(reason)}"
+            + f" in region {one_line(str(reason.get('region')))}" * bool(reason.get("region"))
             + _size_text(reason)
             + " that need walls" * bool(reason.get("needs_walls"))
             + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
@@ -479,6 +491,8 @@ def _waiting(facts: Facts) -> Finding:
             "warn",
             f"nobody can take {'; '.join(texts)}",
             "Start a node with these queues and labels (`start --queues … --labels …`)."
+            + " `regions` tells which are there (`start --region …`)."
+            * any(each.get("region") for each in unfit)
             + " `members` tells what nodes offer (`start --resources …`)." * any(map(_size_text, unfit))
             + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
             + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),

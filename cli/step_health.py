@@ -68,8 +68,8 @@ def walls(
 ) -> list[Finding]:
     """Nothing where there are neither Python steps nor rules that ask for walls."""
     wanted = reach["tenants_behind_walls"] if reach is not None else []
-    loads = [bool(status.get("modules")) for status in statuses.values()]
-    up = [member for member in members if member.status == "up"]
+    loads = [bool(status.get("modules")) for status in statuses.values() if not status.get("witness")]
+    up = [member for member in members if member.status == "up" and not member.witness]
     if reach is None or not (wanted or any(loads)):
         return []
     lacking: dict[str, list[str]] = {}

@@ -20,6 +20,7 @@ What it takes care of:
 - What they cost, prices, budgets and sizes: `client.cost` (cost.py).
 - How a workflow could be faster, safer or cheaper: `client.optimizing` (optimizing.py).
 - An execution as it was at any event: `at`, `evaluate` and `origin` (moments.py); `fork` (forks.py).
+- Where the nodes stand, draining a region, drills: `client.regions` (regions.py).
 - Holding live executions before a step: `client.breakpoints` (breakpoints.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
@@ -92,6 +93,7 @@ from thaiyyal.names import Pin
 from thaiyyal.optimizing import Optimizing, SyncOptimizing
 from thaiyyal.packages import PackageCalls, SyncPackages
 from thaiyyal.people import PeopleCalls, SyncPeople
+from thaiyyal.regions import RegionCalls, SyncRegions
 from thaiyyal.releases import ReleaseCalls, SyncReleases
 from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 from thaiyyal.signing import signed_fields
@@ -174,6 +176,7 @@ class Client:
         self._graphql = GraphQLCalls(self._connection)
         self._moments = MomentCalls(self._connection)
         self.cluster = ClusterCalls(self._connection)
+        self.regions = RegionCalls(self._connection)
         self.access = AccessCalls(self._connection)
         self.logins = LoginCalls(self._connection)
         self.decisions = DecisionCalls(self._connection)
@@ -804,6 +807,7 @@ class SyncClient:
         self.logins = SyncLogins(self._client.logins, self._wait)
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
+        self.regions = SyncRegions(self._client.regions, self._wait)
         self.breakpoints = SyncBreakpoints(self._client.breakpoints, self._wait)
         self.releases = SyncReleases(self._client.releases, self._wait)
         self.migrations = SyncMigrations(self._client.migrations, self._wait)

@@ -13,6 +13,7 @@ from cli.members import survival_line
 from cli.options import json_option, node_option
 from cli.output import note, out_console, print_json, print_table, value_text
 from cli.questions import PATIENT_ONCE, ask
+from cli.region_lines import status_line, verdict_style
 from thaiyyal.client import ApiError, Unreachable
 from thaiyyal.cluster import Cluster
 
@@ -42,6 +43,8 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
         return
     if cluster is not None:
         print_survival(cluster)
+        if status.get("region"):
+            print_regions(addresses)
     else:
         reason = str(status.get("reason") or "")
         also = f" ({reason})" if reason and reason not in missing else ""
@@ -66,6 +69,16 @@ def print_survival(cluster: Cluster) -> None:
             out_console().print(Text(line, style="yellow"))
 
 
+def print_regions(addresses: list[str]) -> None:
+    """In one line, if that can be had."""
+    try:
+        view = ask(addresses, lambda client: client.regions.view(), retry=PATIENT_ONCE)
+    except (ApiError, Unreachable):
+        return
+    if view.regions:
+        out_console().print(Text(status_line(view), style=verdict_style(view)))
+
+
 def level_line(cluster: Cluster) -> str:
     """In one line: what all members know, and who is to be upgraded; "" when nothing is held back."""
     level, highest, behind = (
@@ -84,6 +97,8 @@ _THIS_NODE: Final = (
     "version",
     "node_id",
     "role",
+    "region",
+    "witness",
     "api",
     "cluster",
     "data_dir",

@@ -304,9 +304,7 @@ def _order(member: MemberView) -> tuple[int, str]:
 def _member(member: MemberView) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(member)
     document["labels"] = own_labels(member.labels)
-    site = site_of(member.labels)
-    told = {"region": site.region, "witness": site.is_witness, "home": site.home}
-    document |= {name: value for name, value in told.items() if value}
+    document |= site_of(member.labels).shown()
     document["joined_at"] = time_text(member.joined_at)
     document["expected_empty"] = range_object(member.expected_empty)
     if member.gone_by is not None:

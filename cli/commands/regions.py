@@ -1,0 +1,220 @@
+"""Show the regions, and whether the loss of any is survived: `drain`, `undrain`, `drill`.
+
+NODES and VOTERS are those that are up of all, where some are not. The columns on the right are round trips.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from typing import Final
+
+import click
+from rich.text import Text
+
+from cli import exits
+from cli import region_lines as lines
+from cli.held import held_options, held_options_with, when_held
+from cli.hints import with_node
+from cli.options import Duration, Group, confirm, json_option, node_option, yes_option
+from cli.output import note, out_console, print_json, tell
+from cli.questions import PATIENT_ONCE, ask
+from cli.site_options import read_region
+from thaiyyal.client import Client
+from thaiyyal.regions import Drain, Drill, Regions
+
+SECTION = "Operate a cluster"
+ORDER = 25
+
+_poll_s: Final = 0.5
+_for_s: Final = 60.0
+_for_s_min: Final = 10.0  # as the node has them: nobody is asked for what it would refuse
+_for_s_max: Final = 3600.0
+
+
+def _named(context: click.Context, parameter: click.Parameter, name: str) -> str:
+    if not name:
+        raise click.BadParameter("it is empty; `thaiyyal-node regions` shows the names")
+    return read_region(context, parameter, name)
+
+
+_region_argument = click.argument("region", callback=_named)
+
+
+@click.group(cls=Group, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+@node_option
+@json_option
+@click.pass_context
+def command(context: click.Context, addresses: list[str], as_json: bool) -> None:
+    if context.invoked_subcommand is not None:
+        typed = click.core.ParameterSource.COMMANDLINE
+        if any(context.get_parameter_source(name) is typed for name in context.params):
+            raise click.UsageError(f"options stand behind `{context.invoked_subcommand}`")
+        return
+    view = ask(addresses, lambda client: client.regions.view(), retry=PATIENT_ONCE)
+    if as_json:
+        print_json(dict(view.raw))
+        return
+    if not view.regions:
+        note(lines.HOW_TO_BEGIN)
+        return
+    out = out_console()
+    table = lines.table_lines(view.regions, out.width)
+    for before, line in zip(["", *table], table, strict=False):
+        out.print(Text(line, style="" if before else "bold"))
+    out.print(Text(lines.verdict_line(view), style=lines.verdict_style(view)))
+    for line in lines.remarks(view):
+        out.print(Text(with_node(line), style="yellow"))
+
+
+@command.command("drain")
+@_region_argument
+@held_options_with(
+    "Return when it does not lead and nothing runs there; where others have to agree, wait for that first."
+)
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
+    help="With --wait, in seconds.",
+)  # fmt: skip
+@node_option
+@json_option
+def drain_command(region: str, timeout_s: float, addresses: list[str], as_json: bool) -> None:
+    """Before maintenance: the leader leaves a region, its tasks end, and new ones go elsewhere."""
+    wait = when_held().wait
+    back = f"take it back: {lines.undrain_command(region)}"
+    is_begun = False
+
+    async def question(client: Client) -> Drain:
+        nonlocal is_begun
+        drain = await client.regions.drain(region)
+        is_begun = True
+        return await _wait_drained(client, drain, timeout_s) if wait else drain
+
+    try:
+        drain = ask(addresses, question)
+    except KeyboardInterrupt:
+        if is_begun:
+            note(f"the drain of {region} goes on; {back}")
+        raise
+    tell(f"{lines.drain_line(drain)}; {back}", dict(drain.raw), as_json=as_json)
+
+
+async def _wait_drained(client: Client, drain: Drain, timeout_s: float) -> Drain:
+    deadline = time.monotonic() + timeout_s
+    told = ""
+    while not drain.drained:
+        if (line := lines.drain_line(drain)) != told:
+            note(told := line)
+        if time.monotonic() >= deadline:
+            text = f"{drain.region} is not drained after {timeout_s:g} s, and the drain goes on"
+            raise exits.Stop(text, exits.NOT_OK)
+        await asyncio.sleep(_poll_s)
+        view = await client.regions.view()
+        if view.leader_id is None:  # as while it hands over
+            continue
+        found = next((each.drain for each in view.regions if each.name == drain.region), None)
+        if found is None:
+            raise exits.Stop(
+                f"{drain.region} is not being drained any more: that was taken back", exits.NOT_OK
+            )
+        drain = found
+    return drain
+
+
+@command.command("undrain")
+@_region_argument
+@held_options
+@node_option
+@json_option
+def undrain_command(region: str, addresses: list[str], as_json: bool) -> None:
+    """Take a drain back: the region gets tasks again, and may lead."""
+    drain = ask(addresses, lambda client: client.regions.undrain(region))
+    tell(f"{region} gets tasks again, and may lead", dict(drain.raw), as_json=as_json)
+
+
+@command.command("drill")
+@_region_argument
+@click.option("--for", "for_s", type=Duration(), help="So long it is silent, 10s to 1h.  [default: 1m]")
+@click.option("--detach", is_flag=True, help="Return once it has begun; it ends by itself.")
+@click.option("--follow", is_flag=True, help="Begin none: show the one that runs, or the last one's report.")
+@click.option("--end", is_flag=True, help="Begin none: end the one that runs.")
+@yes_option
+@held_options
+@node_option
+@json_option
+def drill_command(
+    region: str, for_s: float | None, detach: bool, follow: bool, end: bool, yes: bool, addresses: list[str],
+    as_json: bool,
+) -> None:  # fmt: skip
+    """As if a region were lost, and back: its writes end, then its nodes fall silent.
+
+    It reports for how long nobody decided. It is refused if the cluster would not survive it now, and ends early if
+    another region falters: then, and if something is not as before, the exit status is 1.
+    """
+    if follow and (end or detach):
+        raise click.UsageError("--follow only looks on: it goes with neither --end nor --detach")
+    if for_s is not None and (follow or end):
+        raise click.UsageError("--for is of a drill that begins; --follow and --end are of one that runs")
+    if for_s is not None and not _for_s_min <= for_s <= _for_s_max:
+        raise click.BadParameter("a drill lasts 10s to 1h", param_hint="--for")
+    if follow:
+        drill = _last_drill(ask(addresses, lambda client: client.regions.view()), region)
+    elif end:
+        drill = ask(addresses, lambda client: client.regions.end_drill(region))
+    else:
+        drill = _begin(addresses, region, for_s or _for_s, yes=yes)
+    if detach:
+        tell(f"{lines.drill_line(drill)}\n{_how_to_go_on(drill)}", dict(drill.raw), as_json=as_json)
+        return
+    drill = _followed(addresses, drill)
+    is_well = drill.outcome in ("completed", "stopped") and not drill.not_as_before
+    if as_json:
+        print_json(dict(drill.raw))
+    else:
+        out_console().print(Text(lines.drill_line(drill), style="green" if is_well else "yellow"))
+    if not is_well:
+        sys.exit(exits.NOT_OK)
+
+
+def _last_drill(view: Regions, region: str) -> Drill:
+    found = next((drill for drill in view.drills if drill.region == region), None)
+    if found is None:
+        raise exits.Stop(f"no drill of {region} is known; begin one without --follow", exits.NOT_OK)
+    return found
+
+
+def _begin(addresses: list[str], region: str, for_s: float, *, yes: bool) -> Drill:
+    view = ask(addresses, lambda client: client.regions.view())
+    there = next((each for each in view.regions if each.name == region), None)
+    if there is not None and view.leader_id is not None and region not in view.fatal and view.drill is None:
+        time_text = f"{for_s / 60:g} min" if for_s % 60 == 0 else f"{for_s:g} s"
+        pause = " It leads: for some seconds nobody will decide." if there.leads else ""
+        confirm(f"Let all nodes of {region} fall silent for {time_text}?{pause}", yes)
+    else:  # it will be refused with the reason, unless that has changed this moment
+        confirm(f"Ask for a drill of {region}?", yes)
+    drill = ask(addresses, lambda client: client.regions.drill(region, for_s=for_s))
+    if view.answered_in == region:
+        note("the node that is asked falls silent too: it tells the rest when it is back")
+    return drill
+
+
+def _followed(addresses: list[str], drill: Drill) -> Drill:
+    async def question(client: Client) -> Drill:
+        now = drill
+        async for now in client.regions.follow(drill):
+            if not now.has_ended:
+                note(lines.drill_line(now))
+        return now
+
+    try:
+        return ask(addresses, question, retry=PATIENT_ONCE)
+    except KeyboardInterrupt:
+        note(f"the drill of {drill.region} goes on, and ends by itself\n{_how_to_go_on(drill)}")
+        raise
+
+
+def _how_to_go_on(drill: Drill) -> str:
+    return (
+        f"follow it: {lines.drill_command(drill, '--follow')}\nend it: {lines.drill_command(drill, '--end')}"
+    )

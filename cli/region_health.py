@@ -1,0 +1,130 @@
+"""What `doctor` says about regions. Nothing where no node names one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+from cli.findings import Finding
+from cli.output import age_text, one_line, some
+from cli.region_lines import (
+    drill_command,
+    drill_line,
+    home_left,
+    name_text,
+    undrain_command,
+    verdict_line,
+)
+from thaiyyal.client import ApiError, Client
+from thaiyyal.cluster import Member
+from thaiyyal.regions import Region, Regions
+
+drain_forgotten_after: Final = timedelta(hours=12)  # maintenance takes a night at most
+
+
+async def gather(client: Client, members: Sequence[Member]) -> Regions | None:
+    """A cluster without regions is not asked; a node of an earlier release tells nothing."""
+    if not any(member.region for member in members):
+        return None
+    try:
+        return await client.regions.view()
+    except ApiError:
+        return None
+
+
+def away(view: Regions | None) -> list[str]:
+    """Regions that are told of as a whole, so that their nodes need not be."""
+    return [] if view is None else [each.name for each in view.regions if each.status in ("down", "silent")]
+
+
+def is_only_the_drill(view: Regions | None) -> bool:
+    """A drill runs, and every voter outside of its region is up."""
+    if view is None or view.drill is None or view.leader_id is None:
+        return False
+    return all(each.voters_up == each.voters for each in view.regions if each.name != view.drill.region)
+
+
+def findings(view: Regions | None, members: Sequence[Member], now: datetime) -> list[Finding]:
+    """The verdict, and of the rest what is other than usual."""
+    if view is None or not view.regions:
+        return []
+    found = [_survival(view)]
+    found += [_lost(view, region) for region in view.regions if region.status == "down"]
+    found += _without_region(members) + _home(view, members)
+    found += [_drain(region, now) for region in view.regions if region.drain is not None]
+    if view.drill is not None:
+        advice = f"It ends by itself; sooner by `{drill_command(view.drill, '--end')}`."
+        found.append(Finding("drill", "warn", drill_line(view.drill), advice))
+    return found
+
+
+def _survival(view: Regions) -> Finding:
+    text = verdict_line(view)
+    if view.leader_id is None:
+        advice = "Ask a node of another region: `thaiyyal-node doctor --node ADDRESS`."
+        return Finding("regions", "unknown", text, advice)
+    if view.survives_any_loss or is_only_the_drill(view):
+        return Finding("regions", "ok", text)
+    missing = one_line(view.missing)
+    advice = f"{missing[0].upper()}{missing[1:]}." if missing else "`thaiyyal-node regions` shows the voters."
+    return Finding("regions", "warn", text, advice)
+
+
+def _lost(view: Regions, region: Region) -> Finding:
+    nodes = "its only node is not" if region.nodes == 1 else f"none of its {region.nodes} nodes is"
+    name = name_text(region.name)
+    if view.leader_id is None:
+        return Finding("lost region", "warn", f"{name}: {nodes} reached from here")
+    if region.drain is not None:
+        advice = f"Start them when the maintenance is over, then `{undrain_command(region.name)}`."
+        return Finding("lost region", "warn", f"{name} is drained, and {nodes} up", advice)
+    advice = (
+        "Bring its nodes or its network back; if it is gone for good, `thaiyyal-node remove` each of them."
+    )
+    return Finding("lost region", "warn", f"{name} is lost or cut off: {nodes} up", advice)
+
+
+def _without_region(members: Sequence[Member]) -> list[Finding]:
+    nowhere = [member.id for member in members if not member.region]
+    if not nowhere:
+        return []
+    text = (
+        f"{some(nowhere)} {'names' if len(nowhere) == 1 else 'name'} none: all such count as one more region"
+    )
+    return [Finding("no region", "warn", text, "Restart them one by one with `--region NAME`.")]
+
+
+def _home(view: Regions, members: Sequence[Member]) -> list[Finding]:
+    wishes: dict[str, list[str]] = {}
+    for member in members:
+        if member.home and member.role == "voter":
+            wishes.setdefault(member.home, []).append(member.id)
+    found = []
+    if len(wishes) > 1:
+        told = "; ".join(f"{name_text(home)} on {some(ids)}" for home, ids in sorted(wishes.items()))
+        found.append(
+            Finding("home", "warn", f"--home disagrees: {told}", "Give all voters the same, or none.")
+        )
+    for home in sorted(wishes.keys() - {each.name for each in view.regions}):
+        text = f"--home of {some(wishes[home])} is {name_text(home)}, where no node stands"
+        found.append(Finding("home", "warn", text, "Correct it; `thaiyyal-node regions` shows the names."))
+    if (left := home_left(view)) is not None and left.status != "down" and left.drain is None:
+        leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
+        advice = "It returns after ten quiet minutes; at once by `thaiyyal-node transfer-leadership NODE`."
+        text = f"the leader stands in {leads}, away from its home {name_text(left.name)}"
+        found.append(Finding("home", "warn", text, advice))
+    return found
+
+
+def _drain(region: Region, now: datetime) -> Finding:
+    drain = region.drain
+    assert drain is not None, "it is drained"
+    text = f"{name_text(region.name)} was drained {age_text(drain.since, now)}"
+    text += f" by {one_line(drain.by)}" if drain.by else ""
+    if drain.steps_waiting:
+        text += f"; steps that may run nowhere else wait: {drain.steps_waiting}"
+    is_old = drain.since is not None and now - datetime.fromisoformat(drain.since) > drain_forgotten_after
+    text += "; was it forgotten?" * is_old
+    advice = f"If its maintenance is over: `{undrain_command(region.name)}`."
+    return Finding("drain", "warn" if is_old or drain.steps_waiting else "ok", text, advice)

@@ -1,0 +1,51 @@
+"""Of regions; `overview/sight.py` has the figures. A cluster in which no node names a region exports none of them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.telemetry.metrics import Group, Metric
+
+METRICS: Final = Group(
+    "Regions",
+    (
+        Metric(
+            "thaiyyal_region_loss_survived",
+            "gauge",
+            "leader",
+            "1 if the cluster would go on after the loss of any one region.",
+            "regions.loss_survived",
+        ),
+        Metric(
+            "thaiyyal_region_nodes_up",
+            "gauge",
+            "leader",
+            "Nodes that are up.",
+            "regions.nodes_up",
+            ("region",),
+        ),
+        Metric(
+            "thaiyyal_region_away",
+            "gauge",
+            "leader",
+            "1 while a region is drained, or in a drill.",
+            "regions.away",
+            ("region",),
+        ),
+        Metric(
+            "thaiyyal_region_round_trip_seconds",
+            "gauge",
+            "node",
+            "From this node to the nearest one of another region, and back.",
+            "regions.round_trips_s",
+            ("region", "to"),
+        ),
+        Metric(
+            "thaiyyal_region_commit_seconds",
+            "gauge",
+            "leader",
+            "What a commit takes where the voters stand: the way to a majority and back, and a disk's sync.",
+            "regions.commit_s",
+        ),
+    ),
+)

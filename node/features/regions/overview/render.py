@@ -1,0 +1,161 @@
+"""Regions, drains and drills as JSON, and what the OpenAPI document says of that."""
+
+from __future__ import annotations
+
+from typing import Any, Final, get_args
+
+from msgspec.structs import asdict
+
+from node.api.openapi.schema import (
+    COUNT,
+    COUNT_OR_NULL,
+    SECONDS,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    TIME_OR_NULL,
+    Json,
+    object_of,
+    ref,
+)
+from node.api.render import time_or_null
+from node.coordinator.state.regions import Outcome, Phase
+from node.features.regions.draining import DrainView
+from node.features.regions.drills.viewing import DrillView
+from node.features.regions.overview.picture import Picture, Row, Seen, Status
+
+_DRILL_TIMES: Final = ("asked_at", "silent_at", "until", "returned_at", "ended_at")
+
+
+def regions_object(picture: Picture, seen: Seen) -> dict[str, Any]:
+    """Without who answers, and when."""
+    has_regions = bool(picture.rows)
+    order = [row.name for row in picture.rows]
+    return {
+        "regions": [_region(row, order) for row in picture.rows],
+        "leader_id": seen.leader_id,
+        "survives_any_loss": picture.survives_any_loss,
+        "fatal": picture.fatal,
+        "verdict": picture.verdict,
+        "missing": seen.missing if picture.fatal and seen.drill is None else "",
+        "commit_ms": _ms(seen.commit_s) if has_regions and seen.commit_s else None,
+        "drills": [drill_object(drill) for drill in seen.drills],
+    }
+
+
+def _region(row: Row, order: list[str]) -> dict[str, Any]:
+    document = row._asdict()
+    trips = document.pop("round_trips_s")
+    return document | {
+        "tasks_per_s": None if row.tasks_per_s is None else round(row.tasks_per_s, 3),
+        "round_trips": [{"to": to, "ms": _ms(trips[to])} for to in order if to in trips],
+        "drain": None if row.drain is None else drain_object(row.drain),
+    }
+
+
+def _ms(seconds: float) -> float:
+    return round(seconds * 1000, 3)
+
+
+def drain_object(drain: DrainView) -> dict[str, Any]:
+    """How far it is."""
+    return asdict(drain) | {"since": time_or_null(drain.since)}
+
+
+def drill_object(drill: DrillView) -> dict[str, Any]:
+    """Running, or with its report."""
+    times = {name: time_or_null(getattr(drill, name)) for name in _DRILL_TIMES}
+    pause_s = None if drill.pause_s is None else round(drill.pause_s, 3)
+    return asdict(drill) | times | {"outcome": drill.outcome or None, "pause_s": pause_s}
+
+
+def _said(schema: Json, description: str) -> Json:
+    return {**schema, "description": description}
+
+
+def _list_of(items: Json, description: str) -> Json:
+    return {"type": "array", "items": items, "description": description}
+
+
+_YES_OR_NO: Final[Json] = {"type": "boolean"}
+_NUMBER_OR_NULL: Final[Json] = {"type": ["number", "null"]}
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "Regions": object_of(
+        {
+            "regions": _list_of(ref("Region"), "Those with most voters first; none if no node names one."),
+            "leader_id": _said(
+                TEXT_OR_NULL, "null: none answers, and all is as the node that was asked sees it."
+            ),
+            "survives_any_loss": _said(
+                {"type": ["boolean", "null"]}, "Of a region, now. null: no leader answers."
+            ),
+            "fatal": _list_of(TEXT, "Regions whose loss would stop the cluster."),
+            "verdict": _said(TEXT, "The same in words."),
+            "missing": _said(TEXT, "What it takes until any loss is survived; empty: nothing."),
+            "commit_ms": _said(
+                _NUMBER_OR_NULL, "The leader's way to a majority and back, and a disk's sync."
+            ),
+            "drills": _list_of(ref("Drill"), "The last ones, newest first; only the first may run."),
+            "answered_by": _said(TEXT, "The id of the node that was asked."),
+            "answered_in": _said(TEXT, "Its region."),
+            "time": _said(TIME, "Its clock."),
+        }
+    ),
+    "Region": object_of(
+        {
+            "name": _said(TEXT, "Empty: the nodes that name none."),
+            "status": _said({"enum": list(get_args(Status))}, "Of its nodes; silent: in a drill."),
+            "nodes": COUNT,
+            "nodes_up": COUNT,
+            "voters": _said(COUNT_OR_NULL, "null, as below: a worker was asked, and no leader answers."),
+            "voters_up": COUNT_OR_NULL,
+            "witnesses": _said(COUNT_OR_NULL, "Among the voters."),
+            "leads": _YES_OR_NO,
+            "home": _said(_YES_OR_NO, "The leader stands here when it can."),
+            "tasks_per_s": _said(_NUMBER_OR_NULL, "Handed to its nodes, in about the last ten seconds."),
+            "round_trips": _list_of(ref("RoundTrip"), "To the other regions, as far as they are measured."),
+            "drain": {"anyOf": [ref("RegionDrain"), {"type": "null"}]},
+        }
+    ),
+    "RoundTrip": object_of({"to": TEXT, "ms": {"type": "number"}}),
+    "RegionDrain": object_of(
+        {
+            "region": TEXT,
+            "draining": _YES_OR_NO,
+            "since": TIME_OR_NULL,
+            "by": TEXT,
+            "drained": _said(_YES_OR_NO, "It does not lead, and no task is left there."),
+            "leads": _YES_OR_NO,
+            "tasks_left": _said(COUNT_OR_NULL, "null, as below: nobody counts."),
+            "steps_waiting": _said(COUNT_OR_NULL, "That may run nowhere else."),
+            "detail": _said(TEXT, "The same in words."),
+        }
+    ),
+    "Drill": object_of(
+        {
+            "number": COUNT,
+            "region": TEXT,
+            "for_s": SECONDS,
+            "by": TEXT,
+            "phase": {"enum": list(get_args(Phase))},
+            "asked_at": TIME,
+            "silent_at": TIME_OR_NULL,
+            "until": _said(TIME_OR_NULL, "When the silence is to end."),
+            "returned_at": TIME_OR_NULL,
+            "ended_at": TIME_OR_NULL,
+            "outcome": _said(
+                {"enum": [outcome or None for outcome in get_args(Outcome)]},
+                "stopped: by a person. ended_early: as when another region faltered. called_off: nobody fell silent.",
+            ),
+            "reason": _said(TEXT, "Of the outcome."),
+            "leader_before": TEXT,
+            "pause_s": _said(_NUMBER_OR_NULL, "For how long nobody decided. null: not measured."),
+            "took_over": _said(TEXT, "The node that led after the pause; empty: the leader stayed."),
+            "took_over_region": TEXT,
+            "tasks_repeated": _said(COUNT, "That its nodes had when they fell silent."),
+            "not_as_before": _list_of(TEXT, "At its end, in words."),
+            "detail": _said(TEXT, "What it waits for, or its report."),
+        }
+    ),
+}
