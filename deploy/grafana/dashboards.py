@@ -147,6 +147,29 @@ DASHBOARDS: Final = (
                 ),
             ),
             Panel(
+                "Regions: round trips and commit",
+                "s",
+                12,
+                (
+                    (
+                        "{{region}} to {{to}}",
+                        'max by (region, to) (thaiyyal_region_round_trip_seconds{job="$job"})',
+                    ),
+                    ("commit", 'max(thaiyyal_region_commit_seconds{job="$job"})'),
+                ),
+                "Empty without --region.",
+            ),
+            Panel(
+                "Regions: nodes up, and whether any loss is survived",
+                "none",
+                12,
+                (
+                    ("{{region}}", 'max by (region) (thaiyyal_region_nodes_up{job="$job"})'),
+                    ("survives any loss", 'max(thaiyyal_region_loss_survived{job="$job"})'),
+                ),
+                "Empty without --region.",
+            ),
+            Panel(
                 "Audit streams: age of what waits",
                 "s",
                 12,

@@ -74,6 +74,55 @@ tests:
               summary: "thaiyyal: the loss of one more voter stops the cluster"
               runbook: docs/runbooks.md#thaiyyalquorumatrisk
 
+  - name: of three regions one is lost and one is in a drill, and two regions survive no loss by their nature
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_region_loss_survived{job="thaiyyal",instance="a"}', values: '0x40'}
+      - {series: 'thaiyyal_region_nodes_up{job="thaiyyal",instance="a",region="eu"}', values: '2x40'}
+      - {series: 'thaiyyal_region_nodes_up{job="thaiyyal",instance="a",region="us"}', values: '0x40'}
+      - {series: 'thaiyyal_region_nodes_up{job="thaiyyal",instance="a",region="ap"}', values: '0x40'}
+      - {series: 'thaiyyal_region_away{job="thaiyyal",instance="a",region="us"}', values: '0x40'}
+      - {series: 'thaiyyal_region_away{job="thaiyyal",instance="a",region="ap"}', values: '1x40'}
+      - {series: 'thaiyyal_region_loss_survived{job="thaiyyal-two",instance="c"}', values: '0x40'}
+      - {series: 'thaiyyal_region_nodes_up{job="thaiyyal-two",instance="c",region="eu"}', values: '2x40'}
+      - {series: 'thaiyyal_region_nodes_up{job="thaiyyal-two",instance="c",region="us"}', values: '1x40'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ThaiyyalRegionLost
+        exp_alerts:
+          - exp_labels: {severity: page, job: thaiyyal, region: us}
+            exp_annotations:
+              summary: "thaiyyal: no node of the region us is up"
+              runbook: docs/runbooks.md#thaiyyalregionlost
+      - {eval_time: 20m, alertname: ThaiyyalRegionLossNotSurvived}
+      - eval_time: 35m
+        alertname: ThaiyyalRegionLossNotSurvived
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal}
+            exp_annotations:
+              summary: "thaiyyal: the loss of a region would stop the cluster"
+              runbook: docs/runbooks.md#thaiyyalregionlossnotsurvived
+
+  - name: commits that go to another region and back are not slow, unless that is near
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal",instance="a",le="0.1"}', values: '0x30'}
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal",instance="a",le="0.25"}', values: '0+100x30'}
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal",instance="a",le="+Inf"}', values: '0+100x30'}
+      - {series: 'thaiyyal_region_round_trip_seconds{job="thaiyyal",instance="a",region="eu",to="us"}', values: '0.15x30'}
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal-near",instance="c",le="0.1"}', values: '0x30'}
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal-near",instance="c",le="0.25"}', values: '0+100x30'}
+      - {series: 'thaiyyal_raft_commit_seconds_bucket{job="thaiyyal-near",instance="c",le="+Inf"}', values: '0+100x30'}
+      - {series: 'thaiyyal_region_round_trip_seconds{job="thaiyyal-near",instance="c",region="eu",to="us"}', values: '0.01x30'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: ThaiyyalCommitsSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal-near}
+            exp_annotations:
+              summary: "thaiyyal-near: one commit in a hundred takes more than 248.5ms"
+              runbook: docs/runbooks.md#thaiyyalcommitsslow
+
   - name: leaders change again and again, and nodes are suspected that live
     interval: 1m
     input_series:

@@ -24,6 +24,24 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the loss of one more voter stops the cluster"
           runbook: docs/runbooks.md#thaiyyalquorumatrisk
+      - alert: ThaiyyalRegionLost
+        expr: >-
+          max by (job, region) (thaiyyal_region_nodes_up) == 0
+          unless on (job, region) thaiyyal_region_away == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.job }}: no node of the region {{ $labels.region }} is up"
+          runbook: docs/runbooks.md#thaiyyalregionlost
+      - alert: ThaiyyalRegionLossNotSurvived
+        expr: >-
+          max by (job) (thaiyyal_region_loss_survived) == 0
+          and on (job) count by (job) (max by (job, region) (thaiyyal_region_nodes_up)) > 2
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: the loss of a region would stop the cluster"
+          runbook: docs/runbooks.md#thaiyyalregionlossnotsurvived
       - alert: ThaiyyalElectionsOften
         expr: max by (job) (changes(thaiyyal_raft_term[15m])) > 3
         labels: {severity: ticket}
@@ -87,7 +105,9 @@ groups:
   - name: thaiyyal-node
     rules:
       - alert: ThaiyyalCommitsSlow
-        expr: thaiyyal:commit_seconds:p99 > 0.1
+        expr: >-
+          thaiyyal:commit_seconds:p99 > 0.1
+          unless on (job) thaiyyal:commit_seconds:p99 <= on (job) 0.1 + 2 * max by (job) (thaiyyal_region_round_trip_seconds)
         for: 10m
         labels: {severity: ticket}
         annotations:
