@@ -24,7 +24,7 @@ from node.sites import site_of
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-METHOD: Final = "admin.regions"
+METHOD: Final = "admin.regions_seen"
 PATIENCE_S: Final = 3.0
 """As for the members: the overview is most wanted when there is no leader."""
 
