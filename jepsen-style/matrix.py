@@ -2,6 +2,7 @@
 """Every fault for itself, on clusters of several sizes, with all workloads: a table of what held.
 
     python jepsen-style/matrix.py --nodes 3,5 --out DIR
+    python jepsen-style/matrix.py --regions 2,2,1 --delays 80,150,200 --out DIR
 
 Goes on where it was stopped: what is done is in DIR/cells.jsonl, one line a cell. `--again` repeats the cells that did
 not hold, `--table` only prints. One cluster bears one fault after the other, so that what adds up is seen, too; a cell
@@ -22,14 +23,15 @@ from typing import Any, Final
 
 from lab.cell import Plan, run_cell
 from lab.cluster import Cluster, cluster
-from lab.faults import FAULTS, MIX
+from lab.faults import FAULTS, GONE, MIX, REGION_FAULTS
 from lab.network import LabRefused
 from lab.nodes import NodeTrouble
-from run import WORKLOADS
+from lab.options import add_regions, faults_of, layout_of
+from run import workloads_for
 from workloads.verdicts import word
 
 STOP: Final = "stop"  # in the table: did all nodes of a cluster end well, after everything
-NAMES: Final = (*FAULTS, MIX, STOP)
+NAMES: Final = (*FAULTS, MIX, *REGION_FAULTS, STOP)
 HEAD: Final = (
     "| fault | nodes | seed | operations | starts | served | longest wait | no start accepted for | verdict |\n"
     "| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
@@ -43,7 +45,7 @@ class Results:
     def __init__(self, path: Path) -> None:
         self._path = path
         lines = path.read_text().splitlines() if path.exists() else []
-        self.rows: dict[tuple[int, str], Row] = {}
+        self.rows: dict[tuple[int | str, str], Row] = {}  # by 5 or "2-2-1", and fault
         for row in map(json.loads, lines):
             self.rows[row["nodes"], row["fault"]] = row
 
@@ -59,7 +61,7 @@ class Results:
 
     def table(self) -> str:
         """For people, and for the documentation."""
-        rows = sorted(self.rows.values(), key=lambda row: (NAMES.index(row["fault"]), row["nodes"]))
+        rows = sorted(self.rows.values(), key=lambda row: (NAMES.index(row["fault"]), str(row["nodes"])))
         return "\n".join([HEAD, *map(line, rows)])
 
 
@@ -87,11 +89,11 @@ def line(row: Row) -> str:
     )
 
 
-def one_cell(made: Cluster, directory: Path, name: str, *, voters: int, seed: int, time_s: float) -> Row:
+def one_cell(made: Cluster, directory: Path, name: str, *, size: int | str, seed: int, time_s: float) -> Row:
     """What the table has of it. A run that fails by itself is a cell that does not hold."""
-    row: Row = {"fault": name, "nodes": voters, "seed": seed}
+    row: Row = {"fault": name, "nodes": size, "seed": seed}
     try:
-        plan = Plan(workloads=WORKLOADS, faults=[name], time_s=time_s, seed=seed)
+        plan = Plan(workloads=workloads_for(made.layout), faults=[name], time_s=time_s, seed=seed)
         outcome = run_cell(made, directory / name, plan)
     except Exception as error:
         traceback.print_exc()
@@ -101,28 +103,38 @@ def one_cell(made: Cluster, directory: Path, name: str, *, voters: int, seed: in
 
 def run_until_broken(arguments: argparse.Namespace, voters: int, todo: list[str], results: Results) -> None:
     """Cells on one cluster, taken from the front of `todo`. Raises LabRefused, NodeTrouble."""
-    place = arguments.out / f"{voters}-nodes-from-{todo[0]}"
+    layout = arguments.layout
+    size = str(layout) if layout else voters
+    place = arguments.out / f"{size}-nodes-from-{todo[0]}"
     shutil.rmtree(place, ignore_errors=True)  # it was stopped in this very cell
-    with cluster(place, voters=voters, workers=1, faults=list(FAULTS), seed=arguments.seed) as made:
+    with cluster(
+        place,
+        voters=voters,
+        workers=1,
+        faults=[*FAULTS, *(REGION_FAULTS if layout else ())],
+        seed=arguments.seed,
+        layout=layout,
+    ) as made:
         whole = True
-        while todo and whole:
+        while todo and whole and not made.nodes.gone:
             name = todo.pop(0)
             if name in made.left_out:
                 print(f"left out: {name}: {made.left_out[name]}", flush=True)
                 continue
             seed = arguments.seed + 10 * NAMES.index(name) + voters
-            row = one_cell(made, place, name, voters=voters, seed=seed, time_s=arguments.time)
+            row = one_cell(made, place, name, size=size, seed=seed, time_s=arguments.time)
             results.add(row)
             whole = held(row)
         if whole:
-            row = {"fault": STOP, "nodes": voters, "seed": arguments.seed, "verdicts": {"ends": made.stop()}}
+            row = {"fault": STOP, "nodes": size, "seed": arguments.seed, "verdicts": {"ends": made.stop()}}
             results.add(row)
 
 
 def main(given: Sequence[str] | None = None) -> int:
     """Run the command; returns its exit status."""
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--nodes", default="3,5", help="sizes of clusters; each has one worker more")
+    parser.add_argument("--nodes", help="sizes of clusters; each has one worker more; default: 3,5")
+    add_regions(parser)
     parser.add_argument("--faults", default="all", metavar="NAMES|all")
     parser.add_argument("--time", type=float, default=60.0, metavar="SECONDS", help="of each fault")
     parser.add_argument("--seed", type=int, default=1000)
@@ -130,14 +142,21 @@ def main(given: Sequence[str] | None = None) -> int:
     parser.add_argument("--again", action="store_true", help="repeat what did not hold")
     parser.add_argument("--table", action="store_true", help="only print what is done")
     arguments = parser.parse_args(given)
+    layout = arguments.layout = layout_of(parser, arguments)
+    sizes = [str(sum(layout.voters))] if layout else (arguments.nodes or "3,5").split(",")
+    if not set(sizes) <= set("1357"):
+        parser.error("--nodes: 1, 3, 5 or 7, with commas")
+    faults = faults_of(parser, arguments.faults, layout)
+    if arguments.faults == "all" and not set(faults).isdisjoint(REGION_FAULTS):
+        faults.append(GONE)
     arguments.out.mkdir(parents=True, exist_ok=True)
     results = Results(arguments.out / "cells.jsonl")
-    faults = [*FAULTS, MIX] if arguments.faults == "all" else arguments.faults.split(",")
-    for voters in () if arguments.table else map(int, arguments.nodes.split(",")):
+    for voters in () if arguments.table else map(int, sizes):
         todo = [
             name
             for name in faults
-            if (row := results.rows.get((voters, name))) is None or (arguments.again and not held(row))
+            if (row := results.rows.get((str(layout) if layout else voters, name))) is None
+            or (arguments.again and not held(row))
         ]
         try:
             while todo:

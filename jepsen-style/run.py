@@ -3,6 +3,7 @@
 
     python jepsen-style/run.py --time 60 --seed 7
     python jepsen-style/run.py --nodes 5 --faults kill-leader,partition-ring --workloads register,effects
+    python jepsen-style/run.py --regions 2,2,1 --delays 80,150,200 --faults region-lost,region-cut,region-slow
 
 Real node processes on hosts of their own (network namespaces: root is needed), every workload at once, one fault
 after the other; then everything is mended, and what was accepted must have ended. Exit status: 0 every promise held,
@@ -13,38 +14,50 @@ is missing here is said).
 from __future__ import annotations
 
 import argparse
+import math
 import random
 import sys
 import tempfile
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from broken import BREAKS
 from lab.cell import Outcome, Plan, run_cell
 from lab.cluster import cluster
-from lab.faults import FAULTS, MIX
+from lab.layout import Layout
 from lab.network import LabRefused
+from lab.options import add_regions, faults_of, layout_of, names_in
 from workloads.base import Workload
 from workloads.cancel import Cancel
+from workloads.decisions import Decisions
 from workloads.effects import Effects
 from workloads.executions import Executions
 from workloads.history import History
 from workloads.membership import Membership
+from workloads.placed import Placed
 from workloads.queue import Queue
 from workloads.register import Register
 from workloads.schedules import Schedules
 from workloads.signals import Signals
 from workloads.timers import Timers
+from workloads.values import Values
 from workloads.verdicts import exit_status, word
 
+workers_max: Final = 100  # all hosts are in one /24
 _KINDS: Final[tuple[type[Workload], ...]] = (
     Register, Executions, Effects, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
+OF_REGIONS: Final[dict[str, type[Workload]]] = {kind.name: kind for kind in (Values, Placed, Decisions)}
+
+
+def workloads_for(layout: Layout | None) -> dict[str, type[Workload]]:
+    """What `all` means."""
+    return WORKLOADS | (OF_REGIONS if layout else {})
 
 
 def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
@@ -56,11 +69,14 @@ def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
         faults=arguments.faults,
         seed=arguments.seed,
         broken=arguments.broken or "none",
+        layout=arguments.layout,
     ) as made:
         for name, reason in made.left_out.items():
             print(f"left out: {name}: {reason}")
+        for name, reason in made.milder.items():
+            print(f"milder: {name}: {reason}")
         plan = Plan(
-            workloads={name: WORKLOADS[name] for name in arguments.workloads},
+            workloads={name: workloads_for(arguments.layout)[name] for name in arguments.workloads},
             faults=[name for name in arguments.faults if name not in made.left_out],
             time_s=arguments.time,
             seed=arguments.seed,
@@ -71,7 +87,7 @@ def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
 
 def main(given: Sequence[str] | None = None) -> int:
     """Run the command; returns its exit status."""
-    arguments = _parser().parse_args(given)
+    arguments = read_arguments(given)
     directory = arguments.out or Path(tempfile.mkdtemp(prefix="thaiyyal-lab-"))
     directory.mkdir(parents=True, exist_ok=True)
     try:
@@ -89,31 +105,46 @@ def main(given: Sequence[str] | None = None) -> int:
         print(f"{name:12} {word(reasons)}", "; ".join(f"{count} {what}" for what, count in seen.items()))
         for line in reasons[:10]:
             print(f"    {line}")
+    if arguments.layout:
+        figures = outcome.figures
+        print(
+            f"the Python client was served in {figures['served']} of {figures['seconds']} seconds, "
+            f"the slowest time in {figures['slowest_s']:.1f} s"
+        )
     return exit_status(outcome.verdicts)
 
 
-def names_of(known: Sequence[str]) -> Any:
-    """For an option that takes some of these, `all` or `none`."""
-
-    def parse(text: str) -> list[str]:
-        names = list(known) if text == "all" else [name for name in text.split(",") if name != "none"]
-        unknown = sorted(set(names) - set(known))
-        if unknown:
-            raise argparse.ArgumentTypeError(f"no {', '.join(unknown)}; there are {', '.join(known)}")
-        return names
-
-    return parse
+def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
+    """With `layout`, and lists of names. Ends the program where they do not go together."""
+    parser = _parser()
+    arguments = parser.parse_args(given)
+    layout = arguments.layout = layout_of(parser, arguments)
+    arguments.nodes = sum(layout.voters) if layout else arguments.nodes or 3
+    arguments.faults = faults_of(parser, arguments.faults, layout)
+    if not 0 <= arguments.workers <= workers_max:
+        parser.error(f"--workers: 0 to {workers_max}")
+    if not 0 < arguments.time < math.inf:
+        parser.error("--time: more than 0 seconds")
+    known = list(workloads_for(layout))
+    if arguments.workloads == "all":
+        arguments.workloads = known
+        return arguments
+    names = names_in(parser, "--workloads", arguments.workloads, [*WORKLOADS, *OF_REGIONS])
+    if wrong := [name for name in names if name not in known]:
+        parser.error(f"--workloads {','.join(wrong)}: there must be regions, such as --regions 2,2,1")
+    arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if layout else names))
+    return arguments
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=__doc__.split("\n")[0], formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    faults, workloads = names_of([*FAULTS, MIX]), names_of(list(WORKLOADS))
-    parser.add_argument("--nodes", type=int, choices=(1, 3, 5, 7), default=3, help="that may vote")
+    parser.add_argument("--nodes", type=int, choices=(1, 3, 5, 7), help="that may vote; default: 3")
+    add_regions(parser)
     parser.add_argument("--workers", type=int, default=1)
-    parser.add_argument("--workloads", type=workloads, default=list(WORKLOADS), metavar="NAMES|all")
-    parser.add_argument("--faults", type=faults, default=[*FAULTS, MIX], metavar="NAMES|all|none")
+    parser.add_argument("--workloads", default="all", metavar="NAMES|all")
+    parser.add_argument("--faults", default="all", metavar="NAMES|all|none")
     parser.add_argument("--time", type=float, default=60.0, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 30))
     parser.add_argument("--out", type=Path, help="a directory for what the run leaves; default: a new one")

@@ -2,6 +2,7 @@
 """Everything mixed on one cluster, for as long as you like: one fault a minute, and how well it is borne.
 
     python jepsen-style/soak.py --minutes 30 --nodes 5 --out DIR
+    python jepsen-style/soak.py --minutes 30 --regions 2,2,1 --delays 80,150,200 --out DIR
 
 It goes on where it was stopped, with a new cluster; what is done is in DIR/stretches.jsonl. Every five minutes all is
 mended and looked at. In the end: what did not hold and under which seed, in how many seconds a program with the client
@@ -22,10 +23,11 @@ from typing import Any, Final
 from lab.availability import table
 from lab.cell import Plan, run_cell
 from lab.cluster import cluster
-from lab.faults import FAULTS, MIX
+from lab.faults import GONE
 from lab.network import LabRefused
 from lab.nodes import NodeTrouble
-from run import WORKLOADS, names_of
+from lab.options import add_regions, faults_of, layout_of
+from run import workloads_for
 
 STRETCH_S: Final = 300.0
 
@@ -35,13 +37,24 @@ def go_on(arguments: argparse.Namespace, done: list[dict[str, Any]]) -> None:
     path = arguments.out / "stretches.jsonl"
     place = arguments.out / f"from-{len(done)}"
     with cluster(
-        place, voters=arguments.nodes, workers=1, faults=arguments.faults, seed=arguments.seed
+        place,
+        voters=arguments.nodes,
+        workers=1,
+        faults=arguments.faults,
+        seed=arguments.seed,
+        layout=arguments.layout,
     ) as made:
         faults = [name for name in arguments.faults if name not in made.left_out]
         left_s = arguments.minutes * 60 - sum(stretch["time_s"] for stretch in done)
         while left_s > 0:
             seed, time_s = arguments.seed + len(done), min(left_s, STRETCH_S)
-            plan = Plan(workloads=WORKLOADS, faults=faults, time_s=time_s, seed=seed, every_s=arguments.every)
+            plan = Plan(
+                workloads=workloads_for(arguments.layout),
+                faults=faults,
+                time_s=time_s,
+                seed=seed,
+                every_s=arguments.every,
+            )
             outcome = run_cell(made, place / f"seed{seed}", plan)
             broken = {name: wrong for name, wrong in outcome.verdicts.items() if wrong}
             done.append({"seed": seed, "time_s": time_s, "broken": broken, **outcome.figures})
@@ -80,14 +93,20 @@ def main(given: Sequence[str] | None = None) -> int:
     """Run the command; returns its exit status."""
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--minutes", type=float, default=30.0)
-    parser.add_argument("--nodes", type=int, default=5)
-    parser.add_argument(
-        "--faults", type=names_of([*FAULTS, MIX]), default=[*FAULTS, MIX], metavar="NAMES|all"
-    )
+    parser.add_argument("--nodes", type=int, choices=(1, 3, 5, 7), help="that may vote; default: 5")
+    add_regions(parser)
+    parser.add_argument("--faults", default="all", metavar="NAMES|all")
     parser.add_argument("--every", type=float, default=60.0, metavar="SECONDS", help="from fault to fault")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--out", type=Path, default=Path("soak"))
     arguments = parser.parse_args(given)
+    layout = arguments.layout = layout_of(parser, arguments)
+    arguments.nodes = sum(layout.voters) if layout else arguments.nodes or 5
+    arguments.faults = faults_of(parser, arguments.faults, layout)
+    if GONE in arguments.faults:
+        parser.error(
+            f"--faults {GONE}: a soak goes on with a cluster that is whole; run.py and matrix.py have it"
+        )
     arguments.out.mkdir(parents=True, exist_ok=True)
     path = arguments.out / "stretches.jsonl"
     done = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -11,12 +12,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from workloads.base import Run, Workload
-from workloads.verdicts import judge
+from workloads.decisions import Decisions, StandsStill
+from workloads.verdicts import UNKNOWN, judge
 
 from lab.api import Api
 from lab.availability import gaps, knock, probe, served, slowest_s
 from lab.cluster import Cluster
-from lab.faults import Field, single, strike
+from lab.faults import AFTER_GONE, GONE, Field, single, stops_all, strike
 from lab.health import Health, kept, look
 from lab.nodes import NodeTrouble
 from lab.record import Recorder, read_history
@@ -26,6 +28,7 @@ from tests.ledger import Ledger, ledger
 
 SETTLE_S: Final = 1.0
 PAUSE_S: Final = (0.5, 2.0)
+GONE_AT: Final = (0.3, 0.45)  # of the time: in 600 s the autopilot comes to give up the voters that are gone
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,15 +59,27 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     logs = {node.log_path: node.log_path.stat().st_size for node in nodes.all}
     recorder = Recorder(directory / "history.jsonl")
     net = cluster.network
+    about = f"{len(nodes.voters)} voters, {len(nodes.workers)} workers, {plan.time_s:g} s, seed {plan.seed}; "
+    about += f"{cluster.layout.words()}; " if cluster.layout else ""
+    about += f"faults: {', '.join(plan.faults) or 'none'}"
+    stands_still = False
     try:
         with ledger(host=net.address(net.client)) as sink:
             asyncio.run(_live(cluster, plan, recorder, sink))
+    except* StandsStill:
+        stands_still = True
     finally:
         recorder.close()
     events = read_history(directory / "history.jsonl")
     parts = {name: [event for event in events if event["workload"] == name] for name in plan.workloads}
-    verdicts = {name: judge(kind, parts[name]) for name, kind in plan.workloads.items()}
-    verdicts |= _last_looks(cluster, before)
+    if stands_still:
+        verdicts = {
+            name: [f"{UNKNOWN}the cluster stood still, and the run was ended"] for name in plan.workloads
+        }
+        verdicts[Decisions.name] = judge(Decisions, parts[Decisions.name])
+    else:
+        verdicts = {name: judge(kind, parts[name]) for name, kind in plan.workloads.items()}
+        verdicts |= _last_looks(cluster, before)
     verdicts["logs"] = [
         f"there is a traceback in {path}: {found[-1500:]}"
         for path, begin in logs.items()
@@ -73,12 +88,8 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     figures = figures_of(events)
     figures["seen"] = {name: kind.seen(parts[name]) for name, kind in plan.workloads.items()}
     (directory / "verdicts.json").write_text(json.dumps({"verdicts": verdicts, "figures": figures}, indent=1))
-    about = (
-        f"{len(nodes.voters)} voters, {len(nodes.workers)} workers, {plan.time_s:g} s, seed {plan.seed}; "
-        f"faults: {', '.join(plan.faults) or 'none'}"
-    )
     (directory / "report.html").write_text(
-        page(events, verdicts, title="A cluster, broken on purpose", about=about)
+        page(events, verdicts, title="A cluster, broken on purpose", about=about, regions=net.regions)
     )
     return Outcome(verdicts, figures)
 
@@ -88,7 +99,10 @@ async def _live(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) 
     nodes = cluster.nodes
     hosts = [node.host for node in nodes.all]
     api = Api(lambda host: nodes.at(host).api, lambda host: nodes.at(host).token(), tenant=f"seed{plan.seed}")
-    run = Run(api, recorder, hosts, sink, plan.seed, len(nodes.voters), cluster.shims)
+    run = Run(api, recorder, hosts, sink, plan.seed, len(nodes.voters), cluster.shims, gone=nodes.gone)
+    if cluster.layout is not None:
+        run.regions = {cluster.network.address(host): name for host, name in cluster.network.regions.items()}
+        run.working = cluster.layout.working
     field = Field(cluster.network, nodes, recorder, random.Random(plan.seed), cluster.shims, cluster.disks)
     possible = [name for name in single(plan.faults) if name not in cluster.left_out]
     workloads = [kind() for kind in plan.workloads.values()]
@@ -104,6 +118,7 @@ async def _live(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) 
             tasks.create_task(_faults(run, field, plan, possible), name="faults")
         await field.mend()
         field.note("mended")
+        run.nodes = [node.host for node in nodes.all]
         api.connect_s = 10.0  # every workload looks at all that it has, at the same time
         await asyncio.sleep(SETTLE_S)
         async with asyncio.TaskGroup() as tasks:
@@ -119,16 +134,27 @@ async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -
     began = loop.time()
     until = began + plan.time_s
     count = 0
+    names = [name for name in plan.faults if name != GONE]
+    gone_at = began + plan.time_s * field.rng.uniform(*GONE_AT) if GONE in plan.faults else math.inf
     try:
-        while (left := until - loop.time()) > 0:
+        while (left := until - loop.time()) > 0 or gone_at < math.inf:
             due = began + count * plan.every_s if plan.every_s else 0.0
             await asyncio.sleep(min(max(due - loop.time(), field.rng.uniform(*PAUSE_S)), left))
-            if not plan.faults or loop.time() >= until:
+            if loop.time() >= gone_at:
+                name, names, gone_at = GONE, [name for name in names if name in AFTER_GONE], math.inf
+                until = max(
+                    until, loop.time() + plan.time_s * (1 - GONE_AT[1])
+                )  # however long the last one took
+            elif names and loop.time() < until:
+                name = field.rng.choice(names)
+            else:
                 continue
             count += 1
-            name = field.rng.choice(plan.faults)
             run.record.write("faults", "strikes", value=name)
+            if stops_all(name):
+                run.down_until = math.inf
             await strike(field, name, possible)
+            run.down_until = min(run.down_until, run.record.now())
             run.record.write("faults", "struck", value=name)
     finally:
         run.stopping.set()

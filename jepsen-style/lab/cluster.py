@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from lab.disks import Disk, mount_for_ourselves
-from lab.faults import NEED_DISKS, NEED_SHIM, single
+from lab.faults import LIKE_DISKS, NEED_DISKS, NEED_SHIM, single
+from lab.layout import Layout
 from lab.network import LabRefused, Network, network
 from lab.nodes import ROOT, Nodes, NodeTrouble, wait_until
 from lab.shims import Shim, build
@@ -21,17 +22,23 @@ WHOLE_S: Final = 60.0  # two voters in a row that are new, each well for 10 s be
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """`left_out`: faults that this machine does not allow, and why."""
+    """`left_out`: faults that this machine does not allow, and why; `milder`: those that it allows in part."""
 
     network: Network
     nodes: Nodes
     shims: dict[int, Shim] = field(default_factory=dict)
     disks: dict[int, Disk] = field(default_factory=dict)
     left_out: dict[str, str] = field(default_factory=dict)
+    milder: dict[str, str] = field(default_factory=dict)
+    layout: Layout | None = None
 
     def wait_whole(self) -> None:
-        """Until everybody is up and as many losses are survived as can be. Raises NodeTrouble."""
-        losses = (len(self.nodes.voters) - 1) // 2
+        """Until everybody is up and as many losses are survived as can be. Raises NodeTrouble.
+
+        With a region gone: until those that are left are up and have a leader.
+        """
+        gone = len(self.nodes.gone)
+        losses = 0 if gone else (len(self.nodes.voters) - 1) // 2
         seen: dict[str, Any] = {}
 
         def whole() -> bool:
@@ -39,7 +46,8 @@ class Cluster:
             return bool(
                 seen
                 and seen["losses_survived"] >= losses
-                and seen["members_up"] == seen["members"] == len(self.nodes.all)
+                and seen["members_up"] == len(self.nodes.all)
+                and seen["members"] <= len(self.nodes.all) + gone
             )
 
         try:
@@ -59,7 +67,14 @@ class Cluster:
 
 @contextlib.contextmanager
 def cluster(
-    directory: Path, *, voters: int, workers: int, faults: Collection[str], seed: int, broken: str = "none"
+    directory: Path,
+    *,
+    voters: int,
+    workers: int,
+    faults: Collection[str],
+    seed: int,
+    broken: str = "none",
+    layout: Layout | None = None,
 ) -> Iterator[Cluster]:
     """Formed and whole. Raises LabRefused, NodeTrouble.
 
@@ -73,19 +88,33 @@ def cluster(
     library = build(directory) if NEED_SHIM & set(faults) else None
     if library is None:
         left_out |= dict.fromkeys(NEED_SHIM & set(faults), "there is no C compiler")
-    if NEED_DISKS & set(faults):
+    wants_disks = (NEED_DISKS | LIKE_DISKS) & set(faults)
+    if wants_disks:
         mount_for_ourselves()
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(network(voters + workers + 1, seed=seed))
-        nodes = Nodes(net, directory, voters=voters, workers=workers, step_options=OPTIONS, broken=broken)
-        made = Cluster(net, nodes, left_out=left_out)
-        if NEED_DISKS & set(faults):
+        if layout is not None:
+            net.spread(dict(enumerate(layout.places(workers + 1), start=1)), layout.round_trips())
+        nodes = Nodes(
+            net,
+            directory,
+            voters=voters,
+            workers=workers,
+            step_options=OPTIONS,
+            witness=layout.witness if layout else "",
+            broken=broken,
+        )
+        made = Cluster(net, nodes, left_out=left_out, layout=layout)
+        if wants_disks:
             try:
                 for node in nodes.all:
                     made.disks[node.host] = disk = Disk(node.directory, directory / f"node{node.host}.img")
                     stack.callback(disk.close)
             except LabRefused as error:
-                left_out |= {name: str(error) for name in NEED_DISKS & set(faults)}
+                left_out |= {name: str(error) for name in NEED_DISKS & wants_disks}
+                made.milder.update(
+                    dict.fromkeys(LIKE_DISKS & wants_disks, f"what was not synced stays: {error}")
+                )
         stack.callback(nodes.close)
         for node in (*nodes.all, nodes.spare):
             node.env["PYTHONPATH"] = f"{ROOT / 'jepsen-style' / 'steps'}:{ROOT}"

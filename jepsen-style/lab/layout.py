@@ -39,6 +39,15 @@ class Layout:
     def __str__(self) -> str:
         return "-".join(map(str, self.voters))
 
+    def words(self) -> str:
+        """For a report."""
+        regions = ", ".join(
+            f"{name} {'a witness' if name == self.witness else count}"
+            for name, count in zip(self.names, self.voters, strict=True)
+        )
+        trips = ", ".join(f"{a} to {b} {trip:g} ms" for (a, b), trip in self.round_trips().items())
+        return f"voters in {regions}; round trips: {trips or 'no delay'}"
+
     @property
     def names(self) -> tuple[str, ...]:
         """Of the regions, in their order."""

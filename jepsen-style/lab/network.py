@@ -132,6 +132,11 @@ class Network:
         self._dark = self._dark - set(hosts) if on else self._dark | set(hosts)
         self._order(dark=sorted(self._dark))
 
+    def forget_connections(self, hosts: Iterable[int]) -> None:
+        """As after a boot: what killed processes have left in their sockets is never sent. Where the kernel can."""
+        for host in hosts:
+            subprocess.run([*self.entering(host), "ss", "--kill", "--tcp"], capture_output=True, check=False)
+
 
 @contextlib.contextmanager
 def network(count: int, *, seed: int) -> Iterator[Network]:

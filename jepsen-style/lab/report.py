@@ -19,21 +19,30 @@ td,th{{padding:.2em .8em;text-align:left;border-top:1px solid #ddd}}
 
 
 def page(
-    events: Sequence[Mapping[str, Any]], verdicts: Mapping[str, Sequence[str]], *, title: str, about: str
+    events: Sequence[Mapping[str, Any]],
+    verdicts: Mapping[str, Sequence[str]],
+    *,
+    title: str,
+    about: str,
+    regions: Mapping[int, str],
 ) -> str:
-    """The whole page; it needs nothing from elsewhere."""
-    counts = Counter(event["workload"] for event in events if event["type"] == "ok")
+    """The whole page; it needs nothing from elsewhere. `regions`: by host."""
+    counts = Counter(event["workload"] for event in events if event["type"] in ("ok", "decided"))
     rows = "".join(
         f"<tr><td>{name}<td>{counts[name]}<td>"
         + ("held" if not wrong else f'<span class="bad">{"<br>".join(map(html.escape, wrong[:20]))}</span>')
         for name, wrong in verdicts.items()
     )
     return PAGE.format(
-        title=html.escape(title), about=html.escape(about), picture=picture(events), rows=rows, width=WIDTH
+        title=html.escape(title),
+        about=html.escape(about),
+        picture=picture(events, regions),
+        rows=rows,
+        width=WIDTH,
     )
 
 
-def picture(events: Sequence[Mapping[str, Any]]) -> str:
+def picture(events: Sequence[Mapping[str, Any]], regions: Mapping[int, str]) -> str:
     """Bars: operations a second, answered, refused, unknown. Line: the slowest of twenty. Below: leaders, faults."""
     seconds = int(max((event["at"] for event in events), default=0)) + 1
     x = WIDTH / seconds
@@ -65,14 +74,20 @@ def picture(events: Sequence[Mapping[str, Any]]) -> str:
         f'<text x="2" y="12">{most} operations/s; green: ok, yellow: refused, red: unknown; '
         "line: p95, 5 s at the top</text>"
     )
+    parts += _waits(events, x)
+    names = list(dict.fromkeys(regions.values()))
     for event in events:
         if event["type"] == "leads":
-            colour = COLOURS[event["node"] % len(COLOURS)]
+            region = regions.get(event["node"], "")
+            colour = COLOURS[(names.index(region) if region else event["node"]) % len(COLOURS)]
             parts.append(
                 f'<rect x="{event["at"] * x:.1f}" y="206" width="{x * 0.3:.1f}" height="10" fill="{colour}">'
-                f"<title>node {event['node']}, term {event['term']}</title></rect>"
+                f"<title>node {event['node']}{region and f' in {region}'}, term {event['term']}</title></rect>"
             )
-    parts.append('<text x="2" y="230">above: who led. Below: what was done</text>')
+    legend = "".join(
+        f' <tspan fill="{colour}">■</tspan> {name}' for colour, name in zip(COLOURS, names, strict=False)
+    )
+    parts.append(f'<text x="2" y="230">above: who led{legend}. Below: what was done</text>')
     for row, event in enumerate(event for event in events if event["type"] == "fault"):
         place, height = event["at"] * x, 244 + row % 12 * 13
         parts.append(
@@ -82,3 +97,15 @@ def picture(events: Sequence[Mapping[str, Any]]) -> str:
             f'<text x="{min(place + 3, WIDTH - 250):.1f}" y="{height}">{html.escape(event["value"])}</text>'
         )
     return f'<svg viewBox="0 0 {WIDTH} 410">{"".join(parts)}</svg>'
+
+
+def _waits(events: Sequence[Mapping[str, Any]], x: float) -> list[str]:
+    """A dot for each who waited more than a second for a decision, where he began."""
+    waits = [event for event in events if event["type"] in ("decided", "undecided")]
+    dots = [
+        f'<circle cx="{event["began"] * x:.1f}" cy="{200 - min(event["value"], 10.0) * 16.5:.1f}" r="2.5" '
+        f'fill="{"#a8201a" if event["value"] > 10 else "#8b5a9e"}"><title>{event["value"]:.1f} s</title></circle>'
+        for event in waits
+        if event["value"] > 1
+    ]
+    return [*dots, '<text x="2" y="26">dots: waits for a decision, 10 s at the top</text>'] if waits else []

@@ -93,6 +93,7 @@ class Rig:
             node.signal(signal.SIGKILL)
         for node in self.nodes.in_region(region):
             node.kill()
+        self.network.forget_connections(node.host for node in self.nodes.in_region(region))
 
     def heal(self) -> None:
         """Cuts end, nodes that do not run are started; returns when all serve and are up. Raises NodeTrouble."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import Any
 
 from tests.process.cluster_steps import tell
@@ -18,6 +19,23 @@ async def lab_pay(
     answer = await tell(url, n, ctx)
     await asyncio.sleep(after_s)
     return {"receipt": answer["receipt"], "attempt": ctx.attempt}
+
+
+@step_type("lab_works", effect="write")
+async def lab_works(_: Any = None, *, url: str, seconds: float, ctx: StepContext) -> int:
+    """Tells the ledger the time, a few times a second, for as long as it is let."""
+    until = time.monotonic() + seconds
+    while True:
+        await tell(url, time.monotonic(), ctx)
+        if time.monotonic() >= until:
+            return ctx.attempt
+        await asyncio.sleep(0.25)
+
+
+@step_type("lab_mirror", effect="read")
+async def lab_mirror(_: Any = None, *, text: str) -> str:
+    """Another value of the same size."""
+    return text[::-1]
 
 
 @step_type("lab_hold", effect="read")

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from lab.api import Api, ApiFailed
+from lab.nodes import Node
 from lab.record import Recorder, Unknown
 from lab.shims import Shim
 
@@ -32,6 +33,15 @@ class Run:
     voters: int  # the first so many hosts have them
     shims: Mapping[int, Shim]  # what was done to the clocks of each host
     stopping: asyncio.Event = field(default_factory=asyncio.Event)
+    regions: Mapping[str, str] = field(default_factory=dict)  # by IP address; none in a cluster without them
+    working: Sequence[str] = ()  # the regions that run steps
+    gone: Sequence[Node] = ()  # for good; in the quiet after the faults they are not among `nodes`
+    down_until: float = 0.0  # when all nodes were back after they were all away; infinite while they are
+
+    @property
+    def strong(self) -> dict[str, str]:
+        """For the query of a read of executions that must be the leader's: with regions it has to say so."""
+        return {"consistency": "strong"} if self.regions else {}
 
     def rng(self, *names: object) -> random.Random:
         """Chance of its own for each client, the same in each run of this seed."""
@@ -96,7 +106,9 @@ class Run:
         cursor: str | None = ""
         while cursor is not None:
             more = {"cursor": cursor} if cursor else {}
-            page = await self.ask("GET", "/v1/executions", query={**query, "limit": "500", **more})
+            page = await self.ask(
+                "GET", "/v1/executions", query={**query, **self.strong, "limit": "500", **more}
+            )
             found += page["executions"]
             cursor = page["cursor"]
         return found
@@ -113,7 +125,7 @@ class Run:
                         node,
                         "GET",
                         f"/v1/executions/{execution_id}",
-                        query={"wait_s": f"{wait_s:.2f}", "steps": "1"},
+                        query={"wait_s": f"{wait_s:.2f}", "steps": "1", **self.strong},
                         timeout_s=wait_s + 10,
                     )
                 except (ApiFailed, Unknown) as error:

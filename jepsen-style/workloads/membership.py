@@ -40,10 +40,13 @@ class Membership:
     async def finish(self, run: Run) -> None:
         """Until all say the same, or too long."""
         deadline = asyncio.get_running_loop().time() + AGREE_S
+        gone = {node.id for node in run.gone}
         while True:
             views = await asyncio.gather(*(self._ask(run, node) for node in run.nodes))
             agree = (
-                None not in views and len(set(views)) == 1 and all(row[2] == "up" for row in views[0] or ())
+                None not in views
+                and len(set(views)) == 1
+                and all((row[2] == "up") != (row[0] in gone) for row in views[0] or ())
             )
             if agree or asyncio.get_running_loop().time() > deadline:
                 run.record.write(self.name, "views", value=agree, views=views)

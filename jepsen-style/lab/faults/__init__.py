@@ -6,7 +6,7 @@ They run one at a time, or as a pair that `pairs` allows. After `Field.mend` eve
 
 field.py       what faults work on            network.py     the wire
 processes.py   killed, stopped, restarted     disks.py       disks, power and clocks
-members.py     nodes that come and go
+members.py     nodes that come and go         regions.py     all nodes of a region at once
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from lab.faults import disks, members, network, processes
+from lab.faults import disks, members, network, processes, regions
 from lab.faults.field import Fault, Field
 
 MOST: Final = 50
@@ -66,14 +66,28 @@ FAULTS: Final[dict[str, Kind]] = {
     "power-one": Kind(disks.power_one, "disks", 1),
     "power-all": Kind(disks.power_all, "disks", ALL),
 }
+GONE: Final = "region-gone"
+REGION_FAULTS: Final[dict[str, Kind]] = {
+    "region-lost": Kind(regions.region_lost, "processes", MOST),
+    "region-cut": Kind(regions.region_cut, "network", MOST),
+    "region-slow": Kind(regions.region_slow, "network", 0),
+    GONE: Kind(regions.region_gone, "processes", MOST),
+}
+KINDS: Final = FAULTS | REGION_FAULTS
+AFTER_GONE: Final = frozenset(
+    {"region-slow", "slow-network", "lossy-network", "reordered-network", "garbage", "clocks", "slow-disk"}
+)
+"""Those that take no voter away: the ones that are left are a bare majority."""
 MIX: Final = "two-at-a-time"
 NEED_SHIM: Final = frozenset({"clocks", "clock-one", "slow-disk", "full-disk", "failing-disk"})
 NEED_DISKS: Final = frozenset({"power-one", "power-all"})
+LIKE_DISKS: Final = frozenset({"region-lost", GONE})
+"""Without disks of their own nodes are only killed."""
 
 
 def single(names: Collection[str]) -> list[str]:
-    """The faults among these names; MIX alone means two of any."""
-    return [name for name in FAULTS if name in names or set(names) == {MIX}]
+    """The faults among these names; MIX alone means two of any that need no regions."""
+    return list(FAULTS) if set(names) == {MIX} else [name for name in KINDS if name in names]
 
 
 def pairs(names: Sequence[str], voters: int) -> list[tuple[str, str]]:
@@ -82,7 +96,9 @@ def pairs(names: Sequence[str], voters: int) -> list[tuple[str, str]]:
     return [
         (a, b)
         for a, b in itertools.combinations(names, 2)
-        if FAULTS[a].group != FAULTS[b].group and _together(FAULTS[a].takes, FAULTS[b].takes, bearable)
+        if GONE not in (a, b)
+        and KINDS[a].group != KINDS[b].group
+        and _together(KINDS[a].takes, KINDS[b].takes, bearable)
     ]
 
 
@@ -90,16 +106,35 @@ def _together(a: int, b: int, bearable: int) -> bool:
     return a + b <= bearable or (min(a, b) == 0 and max(a, b) <= MOST)
 
 
+def stops_all(name: str) -> bool:
+    """Whether no cluster could go on during this fault."""
+    return name in KINDS and KINDS[name].takes == ALL
+
+
 async def strike(field: Field, name: str, possible: Sequence[str]) -> None:
     """One fault; for MIX two of the possible ones at a time."""
     if name != MIX:
-        await FAULTS[name].act(field)
+        await KINDS[name].act(field)
         return
     pair = field.rng.choice(pairs(possible, len(field.nodes.voters)))
     field.note(f"two at a time: {pair[0]} and {pair[1]}")
     async with asyncio.TaskGroup() as both:
         for one in pair:
-            both.create_task(FAULTS[one].act(field), name=one)
+            both.create_task(KINDS[one].act(field), name=one)
 
 
-__all__ = ["FAULTS", "MIX", "NEED_DISKS", "NEED_SHIM", "Field", "pairs", "single", "strike"]
+__all__ = [
+    "AFTER_GONE",
+    "FAULTS",
+    "GONE",
+    "LIKE_DISKS",
+    "MIX",
+    "NEED_DISKS",
+    "NEED_SHIM",
+    "REGION_FAULTS",
+    "Field",
+    "pairs",
+    "single",
+    "stops_all",
+    "strike",
+]

@@ -1,0 +1,109 @@
+"""Steps that name regions: one that requires a region runs nowhere else, one that prefers some runs wherever, and of a
+write no attempt begins while an earlier one goes on, also in a region that is cut off and still reaches the ledger."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from typing import Any, Final
+
+from lab.api import ApiFailed
+
+from workloads.base import Event, Run, ended_once, ends
+
+WAIT_S: Final = 90.0
+LASTS_S: Final = (0.0, 0.5, 2.0, 14.0)  # the last one outlasts a lease, an election and the next lease
+RETRY: Final = {"max_attempts": 20, "initial_interval_s": 0.1, "max_interval_s": 1}
+
+
+class Placed:
+    """Writes that tell the ledger again and again that they are at work."""
+
+    name = "placed"
+    clients = 1
+
+    def __init__(self) -> None:
+        self._accepted: dict[str, str] = {}
+        self._requires: dict[str, str] = {}
+
+    async def client(self, run: Run, number: int) -> None:
+        """Half of them require a region, the others prefer one or two."""
+        rng = run.rng(self.name, number)
+        count = 0
+        while not run.stopping.is_set():
+            count += 1
+            key = f"placed{number}.{count}"
+            regions = rng.sample(run.working, min(rng.randint(1, 2), len(run.working)))
+            where: dict[str, Any] = {"region": regions[0]} if rng.random() < 0.5 else {"prefer": regions}
+            data = {"url": run.ledger.url(key), "seconds": rng.choice(LASTS_S)}
+            step = {"id": "work", "type": "lab_works", "data": data, "policy": {"retry": RETRY, **where}}
+            self._requires[key] = where.get("region", "")
+            run.record.write(self.name, "asked", key=key, value=where)
+            body = {"workflow": {"language": 2, "nodes": [step], "edges": []}}
+            accepted = await run.start(self.name, number, key, body, rng)
+            if accepted is None:
+                return
+            self._accepted[key] = accepted
+            await run.pause(rng.uniform(0.2, 1.0))
+
+    async def finish(self, run: Run) -> None:
+        """What requires a region that is gone would wait for ever, and is cancelled."""
+        gone = {node.region for node in run.gone}
+        for key, id in self._accepted.items():
+            if self._requires[key] in gone:
+                run.record.write(self.name, "stranded", key=key)
+                with contextlib.suppress(ApiFailed):  # it has ended
+                    await run.ask("POST", f"/v1/executions/{id}/cancel")
+        await run.note_ends(self.name, self._accepted, WAIT_S)
+        moments: dict[tuple[str, int, str], list[float]] = defaultdict(list)
+        for told in run.ledger.attempts:
+            if told.name in self._requires:
+                moments[told.name, told.number, told.sender].append(
+                    told.body["n"] - run.record.began_monotonic
+                )
+        for (key, attempt, sender), each in moments.items():
+            during = [round(min(each), 4), round(max(each), 4)]
+            run.record.write(
+                self.name, "worked", key=key, attempt=attempt, region=run.regions[sender], value=during
+            )
+
+    @staticmethod
+    def check(events: list[Event]) -> list[str]:
+        """Moments are those at which the step spoke, on the one monotonic clock of all hosts."""
+        stranded = {event["key"] for event in events if event["type"] == "stranded"}
+        wrong = ended_once([event for event in events if event["key"] not in stranded])
+        wrong += ended_once(
+            [event for event in events if event["key"] in stranded],
+            allowed=frozenset({"completed", "cancelled"}),
+        )
+        asked = {event["key"]: event["value"] for event in events if event["type"] == "asked"}
+        worked: dict[str, list[Event]] = defaultdict(list)
+        for event in sorted((e for e in events if e["type"] == "worked"), key=lambda e: e["attempt"]):
+            key, attempt, region = event["key"], event["attempt"], event["region"]
+            if asked[key].get("region", region) != region:
+                wrong.append(f"{key}: requires {asked[key]['region']}, and attempt {attempt} ran in {region}")
+            for earlier in worked[key]:
+                if earlier["attempt"] == attempt:
+                    wrong.append(f"{key}: attempt {attempt} ran on two nodes")
+                elif (both_s := earlier["value"][1] - event["value"][0]) > 0:
+                    wrong.append(
+                        f"{key}: attempt {earlier['attempt']} went on in {earlier['region']} for {both_s:.2f} s "
+                        f"after attempt {attempt} had begun in {region}"
+                    )
+            worked[key].append(event)
+        return wrong + [
+            f"{key}: {end['id']} is completed, and never ran"
+            for key, end in ends(events).items()
+            if end["status"] == "completed" and not worked[key]
+        ]
+
+    @staticmethod
+    def seen(events: list[Event]) -> dict[str, int]:
+        """See Judge."""
+        ran = {event["key"] for event in events if event["type"] == "worked"}
+        required = sum(e["type"] == "asked" and e["key"] in ran and "region" in e["value"] for e in events)
+        again = sum(event["type"] == "worked" for event in events) - len(ran)
+        return {
+            "steps that require a region": required,
+            f"that prefer some, {again} attempts after another": len(ran) - required,
+        }
