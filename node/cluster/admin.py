@@ -7,6 +7,8 @@ from typing import Literal, Protocol
 
 from msgspec import Struct
 
+from node.cluster.shortfall import Outlook
+
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
 """`deaf`: gossip says it lives, but its task link does not answer: it gets no work. `unknown`: nobody leads, and the
 node that was asked has not heard of it."""
@@ -100,6 +102,10 @@ class ClusterAdmin(Protocol):
     async def view(self) -> ClusterView: ...
 
     async def members(self) -> list[MemberView]: ...
+
+    async def regions(self) -> Outlook | None:
+        """Which losses of a region are survived, and where home is. None: nobody leads, or an earlier release."""
+        ...
 
     async def create_token(
         self, *, role: Literal["voter", "worker", "any"], ttl_s: float, uses: int, note: str

@@ -17,6 +17,8 @@ The rules, in the order of their weight
     three vote no loss is survived: then `first_stable_s` is enough for one that never fell back.
  6. A living member whose disk has keys of marked data goes on learning without a vote to fill: else it would never
     hear that they are erased. To empty its log is not safe, as a voter that lags may still count on its vote.
+
+Where the nodes that may vote stand in several regions, `spreading.py` decides instead of `decide`.
 """
 
 from __future__ import annotations
@@ -71,6 +73,12 @@ class AutopilotSettings:
     """A learner that stayed ready for so long begins anew: earlier falls no longer make it wait longer for a vote."""
     learners_max: int = 9
     """Each one costs the leader the whole log."""
+    home_after_s: float = 600.0
+    """Quiet for so long, the leader returns to its home region, and votes move to where they stand better."""
+    slow_commit_s: float = 0.5
+    """A region from which a majority of the voters is further is slow: no two places on earth are that far apart."""
+    slow_after_s: float = 60.0
+    """A leader whose region is slow for so long hands over to one that is not: a new leader has a price, too."""
 
     def __post_init__(self) -> None:
         if self.voters not in (1, 3, 5, 7):
@@ -101,6 +109,10 @@ class Seat:
     match: int = 0  # what of the log it has acknowledged
     address: str = ""  # as its member entry says
     log_address: str = ""  # as the log's configuration says
+    region: str = ""
+    is_witness: bool = False
+    is_full: bool = False  # its disk
+    is_excused: bool = False  # a drill silences it: that time does not count against it
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -245,7 +257,7 @@ def _stand(
             falls = min(falls + 1, FALLS_MAX)
     return Standing(
         working=working,
-        failing_since=None if working else _since(before.failing_since, at),
+        failing_since=None if working else _since(None if seat.is_excused else before.failing_since, at),
         ready_since=_since(before.ready_since, at) if ready else None,
         draining_since=_since(before.draining_since, at) if seat.draining else None,
         learner_since=_since(before.learner_since, at) if seat.vote == "learner" else None,
@@ -283,12 +295,13 @@ def may_take_votes(seat: Seat) -> bool:
     return seat.member and seat.may_vote and not seat.draining
 
 
-def _failing_for(seat: Seat, memory: Memory, at: float) -> float:
+def failing_for(seat: Seat, memory: Memory, at: float) -> float:
+    """Seconds since it last worked."""
     since = memory.standings[seat.id].failing_since
     return 0.0 if since is None else at - since
 
 
-def _stable_in(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> float | None:
+def stable_in(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> float | None:
     """Seconds until a node that is ready may vote; None when it is not ready."""
     standing = memory.standings[seat.id]
     if standing.ready_since is None:
@@ -305,7 +318,7 @@ def _kept(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSetting
         for seat in now.seats
         if seat.vote == "voter"
         and may_take_votes(seat)
-        and _failing_for(seat, memory, at) < settings.heir_after_s
+        and failing_for(seat, memory, at) < settings.heir_after_s
     ]
 
 
@@ -313,13 +326,14 @@ def _learners_wanted(now: ClusterNow, memory: Memory, at: float, settings: Autop
     return max(0, settings.voters - len(_kept(now, memory, at, settings)))
 
 
-def _is_slow(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> bool:
+def is_slow(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> bool:
+    """A learner that is not ready after `learner_patience_s`."""
     standing = memory.standings[seat.id]
     since = standing.learner_since
     return standing.ready_since is None and since is not None and at - since >= settings.learner_patience_s
 
 
-def _is_new_learner(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> bool:
+def is_new_learner(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> bool:
     """It was just made one, or the leader is new: the link to it need not be up yet."""
     since = memory.standings[seat.id].learner_since
     return since is not None and at - since < settings.settle_s
@@ -332,7 +346,7 @@ def _useful(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSetti
         for seat in now.seats
         if seat.vote == "learner"
         and may_take_votes(seat)
-        and not (not seat.alive and _failing_for(seat, memory, at) >= settings.warm_after_s)
+        and not (not seat.alive and failing_for(seat, memory, at) >= settings.warm_after_s)
     ]
 
 
@@ -353,7 +367,7 @@ def _plan(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSetting
     standings = memory.standings
     voters = tuple(seat for seat in now.seats if seat.vote == "voter")
     staying = [seat for seat in voters if may_take_votes(seat)]
-    lost = [seat for seat in staying if _failing_for(seat, memory, at) >= settings.replace_after_s]
+    lost = [seat for seat in staying if failing_for(seat, memory, at) >= settings.replace_after_s]
     good = [seat for seat in staying if seat not in lost]
     good.sort(key=lambda seat: (seat.id != now.leader_id, not standings[seat.id].working, seat.id))
     fresh = [
@@ -361,11 +375,11 @@ def _plan(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSetting
         for seat in now.seats
         if may_take_votes(seat)
         and (
-            (seat.vote != "voter" and (seat.alive or _is_new_learner(seat, memory, at, settings)))
+            (seat.vote != "voter" and (seat.alive or is_new_learner(seat, memory, at, settings)))
             if hopeful
             else (
                 seat.vote == "learner"
-                and _stable_in(seat, memory, at, settings) == 0.0
+                and stable_in(seat, memory, at, settings) == 0.0
                 and memory.failures.get(Promote(seat.id), (0, 0.0))[0] < PROMOTIONS_REFUSED_MAX
             )
         )
@@ -383,7 +397,7 @@ def decide(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSettin
         return Decision(None, "waits until the leader is recorded as a member")
     for action in _wishes(now, memory, at, settings):
         if at >= memory.failures.get(action, (0, float("-inf")))[1]:
-            return Decision(action, _words(action, now, settings))
+            return Decision(action, in_words(action, now, settings))
     return Decision(None, _outlook(now, memory, at, settings))
 
 
@@ -393,6 +407,11 @@ def _wishes(now: ClusterNow, memory: Memory, at: float, settings: AutopilotSetti
     yield from _hand_over(now, memory, plan)
     yield from _voter_changes(now, memory, at, settings, plan)
     yield from _learner_changes(now, memory, at, settings)
+    yield from new_addresses(now)
+
+
+def new_addresses(now: ClusterNow) -> Iterable[Action]:
+    """For those that are no longer where the log's configuration says."""
     for seat in now.seats:
         if seat.vote != "none" and seat.member and seat.alive and seat.address not in ("", seat.log_address):
             yield Readdress(seat.id, seat.address)
@@ -421,7 +440,7 @@ def _voter_changes(
             yield from (Remove(seat.id) for seat in spare if _safe(plan, memory, without=seat))
         return
     for seat in leaving:
-        unwanted = not may_take_votes(seat) and _failing_for(seat, memory, at) >= settings.settle_s
+        unwanted = not may_take_votes(seat) and failing_for(seat, memory, at) >= settings.settle_s
         if (seat.id in plan.lost or unwanted) and _safe(plan, memory, without=seat):
             yield Remove(seat.id)
     voting = {seat.id for seat in plan.voters}
@@ -465,12 +484,9 @@ def _learner_changes(
     standings = memory.standings
     learners = [seat for seat in now.seats if seat.vote == "learner"]
     useful = _useful(now, memory, at, settings)
-    for seat in learners:
-        is_linking = seat.has_keys and seat.member and _is_new_learner(seat, memory, at, settings)
-        if seat not in useful and not _follows_erasures(seat) and not is_linking:
-            yield Remove(seat.id)
+    yield from useless_learners(now, memory, at, settings)
     wanted = _learners_wanted(now, memory, at, settings)
-    slow = [seat for seat in useful if _is_slow(seat, memory, at, settings)]
+    slow = [seat for seat in useful if is_slow(seat, memory, at, settings)]
     standby = [seat for seat in now.seats if seat.vote == "none" and may_take_votes(seat) and seat.alive]
     standby.sort(key=lambda seat: (standings[seat.id].tried_at, standings[seat.id].falls, seat.id))
     if len(useful) - len(slow) < wanted and standby:
@@ -480,7 +496,23 @@ def _learner_changes(
             yield Remove(slow[0].id)
     if memory.surplus_since is not None and at - memory.surplus_since >= settings.replace_after_s:
         yield from (Remove(seat.id) for seat in [*slow, *reversed(useful)] if not seat.has_keys)
-    if len(learners) < settings.learners_max - _PLACES_FOR_HEIRS:
+    yield from learners_for_keys(now, settings)
+
+
+def useless_learners(
+    now: ClusterNow, memory: Memory, at: float, settings: AutopilotSettings
+) -> Iterable[Action]:
+    """Removes those that will never vote, and have no keys to erase."""
+    useful = _useful(now, memory, at, settings)
+    for seat in now.seats:
+        is_linking = seat.has_keys and seat.member and is_new_learner(seat, memory, at, settings)
+        if seat.vote == "learner" and seat not in useful and not _follows_erasures(seat) and not is_linking:
+            yield Remove(seat.id)
+
+
+def learners_for_keys(now: ClusterNow, settings: AutopilotSettings) -> Iterable[Action]:
+    """Rule 6."""
+    if sum(seat.vote == "learner" for seat in now.seats) < settings.learners_max - _PLACES_FOR_HEIRS:
         yield from (
             Learn(seat.id, seat.address)
             for seat in now.seats
@@ -496,7 +528,8 @@ def _follows_erasures(seat: Seat) -> bool:
 # ---- in words ----------------------------------------------------------------------------------------------------
 
 
-def _words(action: Action, now: ClusterNow, settings: AutopilotSettings) -> str:
+def in_words(action: Action, now: ClusterNow, settings: AutopilotSettings) -> str:
+    """What `action` does."""
     voters = sum(seat.vote == "voter" for seat in now.seats)
     match action:
         case Promote(node_id):
@@ -539,7 +572,7 @@ def seat_outlook(seat: Seat, memory: Memory, at: float, settings: AutopilotSetti
 
 
 def _voter_outlook(seat: Seat, memory: Memory, at: float, settings: AutopilotSettings) -> str:
-    silent = _failing_for(seat, memory, at)
+    silent = failing_for(seat, memory, at)
     if not seat.member:
         return f"{seat.id} was removed and still votes: its removal waits until the others are a majority"
     if seat.draining:
@@ -562,7 +595,7 @@ def _learner_outlook(seat: Seat, memory: Memory, at: float, settings: AutopilotS
         return f"the learner {seat.id} copies the history"
     if seat.has_keys and (seat.draining or memory.voters >= settings.voters):
         return f"the learner {seat.id} has keys of marked data, and follows the log to erase them with the others"
-    left = _stable_in(seat, memory, at, settings)
+    left = stable_in(seat, memory, at, settings)
     if left:
         return f"the learner {seat.id} may vote in {left:.0f} s if it stays well"
     return f"the learner {seat.id} is ready and waits for another: an even number of voters survives no more losses"

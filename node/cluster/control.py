@@ -14,15 +14,17 @@ import asyncio
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Struct
 
-from node.cluster import facts
+from node.cluster import facts, leading
 from node.cluster.admin import ClusterView, MemberView, TokenView
+from node.cluster.arrivals import Arrivals
 from node.cluster.asking import Asker
-from node.cluster.autopilot import majority, may_take_votes, removal_is_safe
+from node.cluster.autopilot import Memory, majority, may_take_votes, removal_is_safe
 from node.cluster.control_settings import ControlSettings
 from node.cluster.faces import (
     ControlCalls,
@@ -36,6 +38,8 @@ from node.cluster.faces import (
 )
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.lens import ClusterLens
+from node.cluster.shortfall import Outlook, called, cost_of_stopping
+from node.cluster.siting import DistancesFace, Siting
 from node.cluster.steering import Steering
 from node.cluster.voters_clocks import VotersClocks
 from node.coordinator.clock import SystemClock
@@ -49,6 +53,7 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
+from node.sites import site_of
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)
@@ -115,6 +120,8 @@ class ClusterControl:
         settings: ControlSettings | None = None,
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
+        distances: DistancesFace | None = None,
+        arrivals: Arrivals | None = None,
     ) -> None:
         """`coordinator`, `workers`, `rotation`: None on nodes without a log. `token_text` makes the text of
         a join token of its secret. `on_left` is called once when this node has left: it should end then."""
@@ -137,6 +144,12 @@ class ClusterControl:
         clocks = coordinator.clock if coordinator is not None else SystemClock()
         self._book = facts.FactsBook(clocks.monotonic)
         self._voters_clocks = VotersClocks(node_id, clocks, self._book, self._voters)
+        self._siting = None
+        if coordinator is not None:
+            autopilot = self._settings.autopilot
+            self._siting = Siting(
+                coordinator, distances=distances, arrivals=arrivals, settings=autopilot, clock=self._clock
+            )
         self._lens = ClusterLens(
             node_id=node_id,
             cluster_id=cluster_id,
@@ -149,9 +162,14 @@ class ClusterControl:
             book=self._book,
             clocks=self._voters_clocks,
             settings=self._settings.autopilot,
+            siting=self._siting,
         )
         self.steering = Steering(
-            coordinator=coordinator, lens=self._lens, settings=self._settings, clock=self._clock
+            coordinator=coordinator,
+            lens=self._lens,
+            settings=self._settings,
+            clock=self._clock,
+            siting=self._siting,
         )
         self._leaving = asyncio.Event()
         if coordinator is not None:
@@ -222,6 +240,13 @@ class ClusterControl:
             if self._log is None:
                 raise
             return self._lens.members_without_leader()
+
+    async def regions(self) -> Outlook | None:
+        """See ClusterAdmin."""
+        try:
+            return await self._ask("regions", _None(), Outlook, patience_s=self._settings.view_patience_s)
+        except (Unavailable, NotLeader, OutcomeUnknown):
+            return None
 
     def _leaderless_s(self) -> float:
         """Since when this node knows of no leader; 0 while it knows one that does not answer."""
@@ -391,6 +416,7 @@ class ClusterControl:
         self._calls.serve(facts.METHOD, self._book.take)
         self._answer("view", _None, self._on_view)
         self._answer("members", _None, self._on_members)
+        self._answer("regions", _None, self._on_regions)
         self._answer("find", _Node, self._on_find)
         self._answer("create_token", _NewToken, self._on_create_token)
         self._answer("tokens", _None, self._on_tokens)
@@ -445,7 +471,11 @@ class ClusterControl:
         return self._coordinator, self._log
 
     async def _on_view(self, _: _None) -> ClusterView:
-        return self._lens.view(self.steering.look_again(), self.steering.last_decision.next)
+        return self._lens.view(self.steering.look_again(), self.steering.last_decision.next, self._clock())
+
+    async def _on_regions(self, _: _None) -> Outlook:
+        assert self._siting is not None
+        return self._siting.outlook(self._lens.cluster_now(), self.steering.look_again(), self.steering.plans)
 
     async def _on_members(self, _: _None) -> list[MemberView]:
         return self._lens.members(self.steering.look_again(), self._clock())
@@ -523,7 +553,13 @@ class ClusterControl:
             )
         seats = self._lens.cluster_now().seats
         votes = any(seat.id == member.id and seat.vote == "voter" for seat in seats)
-        if votes and not any(seat.id != member.id and may_take_votes(seat) and seat.alive for seat in seats):
+        heirs = [seat for seat in seats if seat.id != member.id and may_take_votes(seat) and seat.alive]
+        if votes and heirs and all(seat.is_witness for seat in heirs):
+            raise Conflict(
+                f"{member.id} cannot {verb}: only witnesses would be left, and a witness does not lead. Let another "
+                "node with role voter join first (thaiyyal-node start --join … --region NAME)"
+            )
+        if votes and not heirs:
             raise Conflict(
                 f"{member.id} cannot {verb}: no other node lives that may vote, so the cluster would stop. Let another "
                 "node with role voter join first (thaiyyal-node start --join …), or end the drain of one "
@@ -533,7 +569,7 @@ class ClusterControl:
     async def _on_transfer(self, asked: _To) -> str:
         _, replicated = self._here()
         memory = self.steering.look_again()
-        heirs = self._lens.heirs(memory)
+        heirs = self._heirs_for_people(memory)
         if asked.to is None:
             if not heirs:
                 raise Conflict(
@@ -543,6 +579,7 @@ class ClusterControl:
         target = self._find(asked.to)
         if target.id == self._node_id:
             return target.id
+        self._refuse_site(target)
         voters = replicated.status().voters
         if target.id not in voters:
             raise Conflict(
@@ -556,6 +593,31 @@ class ClusterControl:
             )
         return await replicated.transfer_leadership(target.id)
 
+    def _heirs_for_people(self, memory: Memory) -> list[str]:
+        """Not those of a drained region. The end of a drill gives the office back to the region that it silenced."""
+        now = self._lens.cluster_now()
+        if (regions := self._lens.regions_now(now)) is None:
+            return self._lens.heirs(memory)
+        drill = self._here()[0].state.regions.drill
+        if drill is not None and drill.phase != "returning":
+            raise Conflict(
+                f"a drill of {called(drill.region)} runs, and the leader is not moved meanwhile; wait, or end it "
+                f"(thaiyyal-node regions drill {drill.region} --end)"
+            )
+        return [seat.id for seat in leading.lasting_heirs(now, replace(regions, drill=None), memory)]
+
+    def _refuse_site(self, target: Member) -> None:
+        site = site_of(target.labels)
+        if site.is_witness:
+            raise Conflict(
+                f"{target.id} is a witness: it votes and keeps the log, but never leads. Name another voter, or none"
+            )
+        if site.region in self._here()[0].state.regions.drained:
+            raise Conflict(
+                f"{target.id} stands in {site.region}, which is drained; end that first "
+                f"(thaiyyal-node regions undrain {site.region})"
+            )
+
     async def _on_remove(self, asked: _Node) -> None:
         coordinator, replicated = self._here()
         member = self._find(asked.node)
@@ -564,7 +626,7 @@ class ClusterControl:
         if lives and not view.drained and not asked.force:
             raise Conflict(
                 f"{member.id} lives and is not drained: run `thaiyyal-node drain {member.id} --wait` first, or "
-                "remove it with --force (its running tasks are then lost)"
+                "remove it with --force (its running tasks are then lost)" + self._cost_in_regions(member.id)
             )
         status = replicated.status()
         if member.id in status.voters:
@@ -600,20 +662,29 @@ class ClusterControl:
                 f"{node_id} was not removed: what it had could not be recorded as lost in time; try again"
             ) from None
 
+    def _cost_in_regions(self, node_id: str) -> str:
+        cost = cost_of_stopping(self._lens.cluster_now(), self.steering.look_again(), node_id)
+        return f"; {cost}" if cost else ""
+
     def _refuse_unsafe_removal(self, node_id: str) -> None:
         now, memory = self._lens.cluster_now(), self.steering.look_again()
+        rest = [seat for seat in now.seats if seat.vote == "voter" and seat.id != node_id]
+        working = [seat for seat in rest if memory.standings[seat.id].working]
+        if working and all(seat.is_witness for seat in working):
+            raise Conflict(
+                f"without {node_id} only witnesses would vote, and a witness does not lead: the cluster would stop. "
+                "Let another node with role voter join first, and wait until it votes"
+            )
         if removal_is_safe(now, memory, node_id):
             return
-        rest = [seat for seat in now.seats if seat.vote == "voter" and seat.id != node_id]
         if not rest:
             raise Conflict(
                 f"{node_id} is the only voter: the cluster would end with it. Let another node with role voter join "
                 "first, and wait until `thaiyyal-node status` shows it as a voter"
             )
-        working = sum(memory.standings[seat.id].working for seat in rest)
         raise Conflict(
-            f"without {node_id} only {working} of {len(rest)} voters would work, and {majority(len(rest))} are needed: "
-            "the cluster would stop. Bring the others back, or remove a dead one first"
+            f"without {node_id} only {len(working)} of {len(rest)} voters would work, and {majority(len(rest))} are "
+            "needed: the cluster would stop. Bring the others back, or remove a dead one first"
         )
 
     async def _wait_out_of_log(self, node_id: str) -> None:

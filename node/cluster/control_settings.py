@@ -13,6 +13,8 @@ class ControlSettings:
     """Of `control.py` and `steering.py`."""
 
     autopilot: AutopilotSettings = field(default_factory=AutopilotSettings)
+    is_witness: bool = False
+    """This node hands leadership on whenever it is elected."""
     patience_s: float = 20.0
     """How long a leader is looked for, and an answer is waited for."""
     view_patience_s: float = 3.0

@@ -8,7 +8,9 @@ from typing import Any, Protocol
 from node.cluster.facts import CallFace
 from node.cluster.neighbours import GossipState
 from node.coordinator.clock import Clock
+from node.coordinator.state.commands import Command
 from node.coordinator.state.members import Member, Token, TokenRole
+from node.coordinator.state.state import State
 from node.links.settings import LinkClass
 from node.links.status import LinkStatus
 from node.offer import Offer
@@ -60,6 +62,11 @@ class MembersFace(Protocol):
 
     @property
     def has_keys(self) -> bool: ...
+
+    @property
+    def state(self) -> State: ...
+
+    async def propose(self, command: Command) -> Any: ...
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None: ...
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.cluster import leading, spreading
 from node.cluster.admin import ClusterView, MemberStatus, MemberView, VoteStatus
 from node.cluster.autopilot import (
     AutopilotSettings,
@@ -22,11 +23,13 @@ from node.cluster.autopilot import (
 )
 from node.cluster.faces import GossipFace, LogFace, MembersFace, MeshFace, RotationFace, WorkersFace
 from node.cluster.facts import FactsBook
+from node.cluster.siting import Siting
 from node.cluster.voters_clocks import VotersClocks
 from node.coordinator.state.levels import outlook
 from node.coordinator.state.members import Member
 from node.errors import Unavailable
 from node.links.settings import LinkClass
+from node.sites import NOWHERE, site_of
 from raft.machine import Status
 from workflow.messages import Size
 from workflow.resources import CPU, amounts_of
@@ -56,7 +59,10 @@ class ClusterLens:
         book: FactsBook,
         clocks: VotersClocks,
         settings: AutopilotSettings,
+        siting: Siting | None,
     ) -> None:
+        """`coordinator`, `siting`: None on nodes without a log."""
+        self._siting = siting
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._version = version
@@ -101,6 +107,7 @@ class ClusterLens:
     def _seat(self, node_id: str, member: Member | None, status: Status) -> Seat:
         facts = self._book.get(node_id)
         _, told = self._book.last(node_id)
+        site = site_of(member.labels) if member is not None and member.labels else NOWHERE
         in_log = node_id in status.voters or node_id in status.learners
         alive = self._gossip.state_of(node_id) in ("alive", "suspect")
         if in_log:
@@ -117,14 +124,32 @@ class ClusterLens:
             match=status.match.get(node_id, 0),
             address=member.address if member is not None else "",
             log_address=status.voters.get(node_id, status.learners.get(node_id, "")),
+            region=site.region,
+            is_witness=site.is_witness,
+            is_full=facts is not None and facts.storage_full,
+            is_excused=bool(site.region) and self._is_drilled(site.region),
+        )
+
+    def _is_drilled(self, region: str) -> bool:
+        assert self._coordinator is not None
+        drill = self._coordinator.state.regions.drill
+        return drill is not None and drill.region == region
+
+    def regions_now(self, now: ClusterNow) -> leading.RegionsNow | None:
+        """None: all that may vote are alike."""
+        return (
+            self._siting.regions_now(now) if self._siting is not None and leading.has_regions(now) else None
         )
 
     def heirs(self, memory: Memory) -> list[str]:
         """Voters that could lead now, the best first."""
         _, status = self._read()
+        now = self.cluster_now()
+        if (regions := self.regions_now(now)) is not None:
+            return [seat.id for seat in leading.heirs(now, regions, memory) if not seat.is_full]
         fit = [
             seat
-            for seat in self.cluster_now().seats
+            for seat in now.seats
             if seat.vote == "voter"
             and seat.id != self._node_id
             and seat.member
@@ -140,14 +165,17 @@ class ClusterLens:
 
     # ---- for people -------------------------------------------------------------------------------------------
 
-    def view(self, memory: Memory, next_step: str) -> ClusterView:
+    def view(self, memory: Memory, next_step: str, at: float) -> ClusterView:
         """The cluster, on its leader."""
         now = self.cluster_now()
-        return self._view(
+        view = self._view(
             voters_live=working_voters(now, memory),
             losses_survived=losses_survived(now, memory),
             next_step=next_step,
         )
+        if not leading.has_regions(now):
+            return view
+        return replace(view, voters_wanted=spreading.voters_wanted(now, memory, at, self._settings))
 
     def view_without_leader(self, leaderless_s: float) -> ClusterView:
         """What this node sees while nobody leads, for `leaderless_s` now."""
@@ -215,7 +243,8 @@ class ClusterLens:
         coordinator, status = self._read()
         rtts = self._round_trips()
         cluster_time = float(coordinator.stats()["cluster_time"])
-        seats = {seat.id: seat for seat in self.cluster_now().seats}
+        now = self.cluster_now()
+        seats = {seat.id: seat for seat in now.seats}
         found = []
         for member in coordinator.members():
             standing = self._standing(member, cluster_time)
@@ -224,6 +253,13 @@ class ClusterLens:
                 if member.id in memory.standings and member.id in seats
                 else ""
             )
+            if (
+                member.draining
+                and member.id in status.voters
+                and (regions := self.regions_now(now)) is not None
+            ):
+                survival = spreading.drain_outlook(now, regions, memory, at, self._settings)
+                outlook = f"{outlook}; {survival}" if survival else outlook
             running = self._workers.running_of(member.id) if self._workers is not None else 0
             view = self._member(
                 member,

@@ -1,19 +1,23 @@
 """What a leader does for the cluster unasked: who votes, the feature level, and when another should lead.
 
-`autopilot.py` decides who votes, as a pure function; here its decisions are carried out, one at a time, each after a
-look at what is so by then. Nothing is kept that another leader would need.
+`autopilot.py` decides who votes, as a pure function, and with regions `spreading.py`; here their decisions are carried
+out, one at a time, each after a look at what is so by then. Nothing is kept that another leader would need.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
 from node.beat import until_beat
+from node.cluster import leading, spreading
 from node.cluster.autopilot import (
     Action,
+    ClusterNow,
     Decision,
     HandOver,
     Learn,
@@ -28,6 +32,7 @@ from node.cluster.autopilot import (
 from node.cluster.control_settings import ControlSettings
 from node.cluster.faces import LogFace, MembersFace
 from node.cluster.lens import ClusterLens
+from node.cluster.siting import Siting
 from node.errors import ThaiyyalError
 from raft import errors as log_errors
 
@@ -37,6 +42,8 @@ ACTIONS_PER_LOOK_MAX: Final = 16
 """Each action is followed by another look at once: two promotions follow each other as fast as the log takes them."""
 RESTING_LOOKS: Final = 5
 """One in so many looks is taken while the log rests and nothing is left to do: all its members answer then."""
+WITNESS_POLL_S: Final = 0.01
+"""Between two looks of an elected witness for a voter that has its entries: nothing is decided meanwhile."""
 _NOTHING_TO_DO: Final = Decision(None, "")
 
 
@@ -50,7 +57,14 @@ class Steering:
         lens: ClusterLens,
         settings: ControlSettings,
         clock: Callable[[], float],
+        siting: Siting | None,
     ) -> None:
+        self._siting = siting
+        self._waits = spreading.Waits()
+        self._spread: ClusterNow | None = None  # at the last look, if it showed regions
+        self._term = 0  # of what is remembered about regions
+        self.plans: tuple[str, ...] = ()
+        """What waits for a quiet time, in words."""
         self._coordinator = coordinator
         self._lens = lens
         self._settings = settings
@@ -131,7 +145,12 @@ class Steering:
                 await self._raise_level()
                 await self._steer()
                 await self._give_way_when_full()
+                if self._spread is not None:
+                    await self._keep_sites(self._spread)
+            elif self._settings.is_witness:
+                await self._give_way_as_witness()
             else:
+                self._spread = None
                 self._memory = Memory()
                 self._full_since = None
                 self.last_decision = _NOTHING_TO_DO
@@ -163,10 +182,59 @@ class Steering:
         now = self._lens.cluster_now()
         settings = self._settings.autopilot
         self._memory = observe(now, self._memory, at, settings)
-        decision = decide(now, self._memory, at, settings)
+        if (regions := self._lens.regions_now(now)) is None:
+            decision = decide(now, self._memory, at, settings)
+            self._spread, self.plans = None, ()
+            if self._memory.voters == 1:
+                self._note_alone(at)
+        else:
+            self._begin_term()
+            steered = spreading.decide(now, regions, self._memory, self._waits, at, settings)
+            decision, self._waits, self.plans = steered
+            self._spread = now
         if decision.action is not None or decision.next != self.last_decision.next:
             log.debug("autopilot", extra={"event": "cluster.autopilot", "next": decision.next})
         self.last_decision = decision
+
+    def _note_alone(self, at: float) -> None:
+        """The first node of another region may be about to join."""
+        self._begin_term()
+        self._waits = spreading.Waits(alone_at=at)
+
+    def _begin_term(self) -> None:
+        """Quiet times count from this leader's election."""
+        assert self._log is not None
+        assert self._siting is not None
+        if (term := self._log.status().term) != self._term:
+            self._term, self._waits = term, spreading.Waits()
+            self._siting.forget()
+
+    async def _keep_sites(self, now: ClusterNow) -> None:
+        assert self._siting is not None
+        with contextlib.suppress(TimeoutError):  # the next look tries again
+            async with asyncio.timeout(self._settings.action_timeout_s):
+                if self.leads():
+                    await self._siting.keep_home(now, self._memory)
+                    await self._siting.measure(now)
+
+    async def _give_way_as_witness(self) -> None:
+        """It was elected because it alone had the newest entries. It takes no office, so nothing is decided until
+        another leads."""
+        tried: Counter[str] = Counter()
+        while self._log is not None and self._log.is_leader:
+            now = self._lens.cluster_now()
+            regions = self._lens.regions_now(now) or leading.RegionsNow()
+            heirs = leading.heirs_of_witness(now, regions, self._log.status().last_index)
+            if heirs:
+                heir = min(heirs, key=tried.__getitem__)
+                tried[heir] += 1
+                self.last_decision = Decision(
+                    HandOver(heir), f"hands leadership to {heir}: this is a witness"
+                )
+                if await self._act(HandOver(heir)):
+                    break
+            await asyncio.sleep(WITNESS_POLL_S)
+        self._memory, self.last_decision = Memory(), _NOTHING_TO_DO
 
     async def _act(self, action: Action) -> bool:
         """Carry out one decision. False: it did not come about; the next look says what then."""

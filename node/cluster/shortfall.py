@@ -1,0 +1,144 @@
+"""Whether the loss of any region is survived, and what is missing for that, in words. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from msgspec import Struct
+
+from node.cluster.autopilot import ClusterNow, Memory, Seat, may_take_votes
+from node.cluster.placing import ELSEWHERE, Helper
+from node.cluster.survival import Vote, fatal_regions
+
+
+class Outlook(Struct, frozen=True, kw_only=True):
+    """What the leader has to say about regions. Each text is a sentence without its full stop."""
+
+    survives: bool  # the loss of any region, by the voters that work at this moment
+    fatal: list[str]  # regions whose loss stops the cluster; "": the nodes that name none
+    missing: list[str]  # why it does not, and what to start; [] when it does
+    home: str  # "": none is chosen yet, and the leader stays where it is
+    home_reason: str
+    warnings: list[str]  # about `--home`
+    plans: list[str]  # what is done when it has been quiet for long enough
+
+
+def called(region: str) -> str:
+    """As people read it."""
+    return region or "no region"
+
+
+def listed(regions: Iterable[str], word: str = "or") -> str:
+    """`a, b or c`"""
+    *first, last = map(called, regions)
+    return f"{', '.join(first)} {word} {last}" if first else last
+
+
+def start_command(region: str, *, is_witness: bool) -> str:
+    """Of a node that is missing."""
+    place = f" --region {region}" if region else ""
+    return f"thaiyyal-node start --join …{place}" + " --role witness" * is_witness
+
+
+def fatal_now(now: ClusterNow, memory: Memory, *, stopped: str = "") -> list[str]:
+    """`stopped`: as if that node were."""
+    return fatal_regions(
+        Vote(seat.region, seat.id != stopped and _works(seat, memory), seat.is_witness)
+        for seat in now.seats
+        if seat.vote == "voter"
+    )
+
+
+def _works(seat: Seat, memory: Memory) -> bool:
+    return seat.member and memory.standings[seat.id].working
+
+
+def missing(now: ClusterNow, memory: Memory, *, regions: Collection[str], voters: int) -> list[str]:
+    """`regions`: of all members, workers too. `voters`: of `--voters`."""
+    if not fatal_now(now, memory):
+        return []
+    if voters == 1:
+        return ["with --voters 1 no loss is survived: start the nodes that may vote without it"]
+    texts = _nodes_missing([seat for seat in now.seats if may_take_votes(seat)], regions)
+    silent = [
+        f"{seat.id} ({called(seat.region)})"
+        for seat in now.seats
+        if seat.member and seat.vote == "voter" and not _works(seat, memory)
+    ]
+    if silent:
+        does, it = ("does", "it") if len(silent) == 1 else ("do", "them")
+        texts.append(f"of the voters, {listed(silent, 'and')} {does} not answer or keep up: start {it} again")
+    if texts:
+        return texts
+    living = [seat for seat in now.seats if may_take_votes(seat) and (seat.alive or seat.vote == "voter")]
+    if _nodes_missing(living, regions):
+        down = {seat.region for seat in now.seats if may_take_votes(seat) and seat not in living}
+        lacking = down - {seat.region for seat in living if not seat.is_witness} or down
+        return [
+            f"nodes that could vote are down in {listed(sorted(lacking), 'and')}: start them again, or others in "
+            "their place"
+        ]
+    return ["the nodes are there, and votes are on their way to them: `thaiyyal-node status` says how far"]
+
+
+def _nodes_missing(seats: list[Seat], regions: Collection[str]) -> list[str]:
+    """What to start, even if all of `seats` voted."""
+    voting = sorted({seat.region for seat in seats})
+    leading = sorted({seat.region for seat in seats if not seat.is_witness})
+    only_workers = sorted(set(regions) - {*voting, ""})
+    witness = start_command(only_workers[0] if len(voting) == 2 and only_workers else "NAME", is_witness=True)
+    if not leading:
+        return [f"no node is left that may lead: {start_command('NAME', is_witness=False)}"]
+    if len(voting) == 1:
+        texts = [
+            f"all nodes that may vote stand in {called(voting[0])}. It takes one in a second region "
+            f"({start_command('NAME', is_witness=False)}), and a small witness in a third ({witness})"
+        ]
+    elif len(leading) == 1:
+        where = "another region" if len(voting) > 2 else "a third region"
+        texts = [
+            f"only nodes in {called(leading[0])} can lead, and a witness cannot take their place. One node that is no "
+            f"witness in {where} is enough: {start_command('NAME', is_witness=False)}"
+        ]
+    elif len(voting) == 2:
+        texts = [
+            f"with {listed(voting, 'and')} alone, no placing of voters survives the loss of either. One small "
+            f"witness anywhere else is enough: {witness}"
+        ]
+    else:
+        return []
+    if only_workers:
+        has = "has" if len(only_workers) == 1 else "have"
+        texts.append(f"{listed(only_workers, 'and')} {has} only nodes that cannot vote: workers, or draining")
+    return texts
+
+
+def cost_of_stopping(now: ClusterNow, memory: Memory, node_id: str) -> str:
+    """What is no longer survived while that voter is stopped and not replaced; "": nothing."""
+    worse = sorted(set(fatal_now(now, memory, stopped=node_id)) - set(fatal_now(now, memory)))
+    if not worse:
+        return ""
+    return f"without {node_id} the cluster does not survive the loss of {listed(worse)} until votes are placed anew"
+
+
+def remedy(helpers: Sequence[Helper], *, cost_of_stopping: str) -> str:
+    """For voters that cannot be changed safely: which node would open a way."""
+    text = "every order of changes would pass a moment in which the loss of one more region stops the cluster"
+    if helpers:
+        first = min(helpers, key=lambda helper: (not helper.is_witness, not helper.region))
+        places = [
+            "a further region" if helper.region == ELSEWHERE else helper.region
+            for helper in helpers
+            if helper.is_witness or not first.is_witness
+        ]
+        node = "node, if only a small witness," if first.is_witness else "node"
+        command = start_command(first.region, is_witness=first.is_witness)
+        text += f". One more {node} in {listed(places)} opens a safe one: {command}"
+    else:
+        text += (
+            ". A node beside the voter that is to go, and a small witness in a further region, open a safe one: "
+            + start_command(ELSEWHERE, is_witness=True)
+        )
+    if cost_of_stopping:
+        text += f". A draining voter that is stopped loses its vote at once, but {cost_of_stopping}"
+    return text
