@@ -41,6 +41,7 @@ class Membership:
     labels: dict[str, str] = field(default_factory=dict)
     voters: int = 3
     replace_after_s: float = 300.0
+    home_after_s: float = 600.0
     insecure: bool = False
     certificate_life_s: float = 30 * 86400.0
     own_pki: tuple[Path, Path, Path] | None = None
@@ -104,6 +105,13 @@ def _replace_after(text: str) -> float:
     return seconds
 
 
+def _home_after(text: str) -> float:
+    seconds = duration_s(text)
+    if seconds < 5:
+        raise ValueError(f"{text!r} is too short: the leader would follow every restart; at least 5s")
+    return seconds
+
+
 _OPTIONS: Final = (
     click.option(
         "--cluster",
@@ -160,7 +168,8 @@ _OPTIONS: Final = (
         type=click.Choice(["1", "3", "5", "7"]),
         default="3",
         show_default=True,
-        help="So many nodes hold the log: 3 survive 1 loss, 5 two, 7 three. Give all voters the same.",
+        help="So many nodes hold the log: 3 survive 1 loss, 5 two, 7 three; over three regions at least 5. "
+        "Give all voters the same.",
     ),
     click.option(
         "--replace-after",
@@ -169,6 +178,14 @@ _OPTIONS: Final = (
         show_default=True,
         callback=_checked(_replace_after),
         help="A voter dead for so long is replaced when another node can vote.",
+    ),
+    click.option(
+        "--home-after",
+        metavar="TIME",
+        default="10m",
+        show_default=True,
+        callback=_checked(_home_after),
+        help="When all has been well for so long, the leader returns to its home region.",
     ),
     click.option(
         "--certificate-life",
@@ -216,6 +233,7 @@ def membership(
     labels: dict[str, str],
     voters: str,
     replace_after: float,
+    home_after: float,
     insecure: bool,
     certificate_life: float,
     tls_cert: Path | None,
@@ -245,6 +263,7 @@ def membership(
         labels=labels,
         voters=int(voters),
         replace_after_s=replace_after,
+        home_after_s=home_after,
         insecure=insecure,
         certificate_life_s=certificate_life,
         own_pki=(own[0], own[1], own[2]) if own else None,

@@ -480,6 +480,7 @@ def node_settings(
         site=site,
         voters=place.voters,
         replace_after_s=place.replace_after_s,
+        home_after_s=place.home_after_s,
         insecure=place.insecure,
         certificate_life_s=place.certificate_life_s,
         own_pki=place.own_pki,

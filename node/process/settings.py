@@ -57,6 +57,7 @@ class ClusterSettings:
     site: Site = NOWHERE  # its region, whether it is a witness, where it wants the leader
     voters: int = 3  # of the autopilot; give all voters the same
     replace_after_s: float = 300.0  # a voter dead for so long is replaced
+    home_after_s: float = 600.0  # quiet for so long, the leader returns to its home region
     insecure: bool = False  # no TLS between nodes; loopback only
     certificate_life_s: float = CERTIFICATE_DAYS * 86400.0  # of nodes' certificates; give all voters the same
     own_pki: OwnPki | None = None  # files of certificate, key and CA, when the cluster is not its own CA
@@ -149,6 +150,7 @@ class NodeSettings:
         site: Site = NOWHERE,
         voters: int = 3,
         replace_after_s: float = 300.0,
+        home_after_s: float = 600.0,
         insecure: bool = False,
         certificate_life_s: float = CERTIFICATE_DAYS * 86400.0,
         own_pki: tuple[Path, Path, Path] | None = None,
@@ -216,6 +218,7 @@ class NodeSettings:
                 site=site,
                 voters=voters,
                 replace_after_s=replace_after_s,
+                home_after_s=home_after_s,
                 insecure=insecure,
                 certificate_life_s=certificate_life_s,
                 own_pki=OwnPki(*own_pki) if own_pki is not None else None,

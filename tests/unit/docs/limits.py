@@ -33,7 +33,7 @@ from node.bundles import job as bundle_job
 from node.bundles import making as bundle_making
 from node.bundles import names as value_names
 from node.bundles import reading as bundle_reading
-from node.cluster import asking, facts, lens, rotating, steering, trust_wire, voters_clocks
+from node.cluster import asking, facts, lens, placing, rotating, steering, trust_wire, voters_clocks
 from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control_settings import ControlSettings
 from node.cluster.engine_server import ServerSettings
@@ -172,6 +172,7 @@ KNOBS: Final[Mapping[str, str]] = {
     "cluster.certificate_life_s": "--certificate-life",
     "cluster.own_pki": "--tls-cert",
     "cluster.replace_after_s": "--replace-after",
+    "cluster.home_after_s": "--home-after",
     "cluster.insecure": "--insecure",
     "api.host": "--api",
     "api.public_urls": "--public-url",
@@ -201,6 +202,7 @@ KNOBS: Final[Mapping[str, str]] = {
     "worker.proxies.http": "--http-proxy",
     "worker.proxies.https": "--http-proxy",
     "autopilot.voters": "--voters",
+    "autopilot.home_after_s": "--home-after",
     "autopilot.replace_after_s": "--replace-after",
     "state.dead_letters.keep_s": "--limit",
     "state.dead_letters.count_max": "--limit",
@@ -681,6 +683,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("predicting.open_steps_max", time_left.open_steps_max, "open steps of an execution that tell its end"),
     ("JOINING_S", lens.JOINING_S, "a node that was admitted and has not reported is `joining` so long"),
     ("ACTIONS_PER_LOOK_MAX", steering.ACTIONS_PER_LOOK_MAX, "changes of voters in one look of the autopilot"),
+    ("STEPS_MAX", placing.STEPS_MAX, "changes of voters that the autopilot looks ahead, with regions"),
     ("CERTIFICATE_DAYS", authority.CERTIFICATE_DAYS, "life of a node's certificate, in days"),
     ("AUTHORITY_DAYS", authority.AUTHORITY_DAYS, "life of the cluster's CA, in days"),
     (
