@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from workflow.errors import WorkflowError
-from workflow.policy import NO_POLICY, WorkflowPolicy, required_labels
+from workflow.policy import NO_POLICY, WorkflowPolicy, code_labels
 from workflow.steps.base import Parameters, Step, StepType
 from workflow.values import Value
 
@@ -126,8 +126,8 @@ class Definition:
 
     @cached_property
     def required_labels(self) -> Mapping[str, str]:
-        """What a node must have to get any of its steps."""
-        return required_labels(self.limits.labels)
+        """What a node must have to get any of its steps, but for its region: it may have other code."""
+        return code_labels(self.limits.labels)
 
     @cached_property
     def hash(self) -> bytes:

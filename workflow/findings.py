@@ -34,6 +34,8 @@ from workflow.level2.formats.findings import odd_formats
 from workflow.level2.types import SHAPES
 from workflow.node_labels import written_labels
 from workflow.packages.findings import mistyped_fields, unknown_results
+from workflow.placing import FIELDS as PLACE_FIELDS
+from workflow.placing import has_place, without_place
 from workflow.plan import Plan
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
@@ -80,6 +82,7 @@ def findings(plan: Plan) -> list[Problem]:
     ]
     if plan.level == 1:
         found += [*_late_references(plan), *_ignored_fields(definition), *_ignored_labels(definition)]
+        found += _ignored_place(definition)
     else:
         found += [
             *fields_of_nothing(plan),
@@ -272,7 +275,7 @@ def _beside_policy(definition: Definition) -> Iterable[Problem]:
 
 
 def _ignored_labels(definition: Definition) -> Iterable[Problem]:
-    if definition.limits.labels or b'"labels"' not in definition.canonical:
+    if without_place(definition.limits.labels) or b'"labels"' not in definition.canonical:
         return
     tree = json.loads(definition.canonical, parse_int=float)
     if isinstance(tree.get("policy"), dict) and tree["policy"].get("labels"):
@@ -282,6 +285,16 @@ def _ignored_labels(definition: Definition) -> Iterable[Problem]:
             else "they must be an object of texts"
         )
         yield Problem("policy.labels", f"they are passed over, and any node runs the steps: {advice}")
+
+
+def _ignored_place(definition: Definition) -> Iterable[Problem]:
+    if has_place(definition.limits.labels) or b'"policy"' not in definition.canonical:
+        return
+    policy = json.loads(definition.canonical, parse_int=float).get("policy")
+    for name in PLACE_FIELDS if isinstance(policy, dict) else ():
+        if policy.get(name) is not None:
+            text = 'it is passed over, and any node runs the steps: write "language": 1 beside `policy`'
+            yield Problem(f"policy.{name}", text)
 
 
 def _ignored_fields(definition: Definition) -> Iterable[Problem]:

@@ -200,6 +200,11 @@ class Occupied(Struct, frozen=True, array_like=True, gc=False):
     is_lost: bool = False  # it ended without a result
 
 
+WAITED: Final = "=regions"
+"""Among meters, from feature level 19 on: microseconds that the attempt has waited for other regions. The coordinator
+says so, and no step can give the name."""
+
+
 class Usage(Struct, frozen=True, array_like=True, gc=False):
     """What an attempt used, as its runner measured it."""
 
@@ -212,6 +217,11 @@ class Usage(Struct, frozen=True, array_like=True, gc=False):
     meters: tuple[tuple[str, float], ...] = ()  # what it bought elsewhere; from level 14 on, as the next
     occupied: tuple[Occupied, ...] = ()  # in the journal; several where it is a sum
     input_hash: str = ""  # in hex, of what a step that reads has asked for (asked.py); from level 18 on
+
+    @property
+    def metered(self) -> tuple[tuple[str, float], ...]:
+        """The meters that steps have told."""
+        return tuple([each for each in self.meters if each[0] != WAITED])
 
 
 class SegmentResult(Struct, frozen=True, array_like=True):

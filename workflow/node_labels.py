@@ -1,7 +1,7 @@
-"""`policy.labels` beside `nodes`: on which nodes all steps of a workflow run.
+"""`policy.labels`, `region` and `prefer` beside `nodes`: on which nodes all steps of a workflow run.
 
-Those nodes may have other Python modules than whoever plans the workflow, and both make its plan. So the segments of
-such a workflow do not depend on the modules: they are cut as if each Python step wrote.
+Nodes with labels may have other Python modules than whoever plans the workflow, and both make its plan. So the segments
+of such a workflow do not depend on the modules: they are cut as if each Python step wrote.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ from workflow.definition import Definition, Problem
 from workflow.level2.shapes import problems_of
 from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.messages import SegmentPlan, StepPolicy
-from workflow.policy import PolicyInvalid, parse_labels, required_labels
+from workflow.placing import PREFERRED
+from workflow.policy import PolicyInvalid, code_labels, parse_labels, parse_place
+from workflow.regions import REGION
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
 from workflow.trials.given import TRIAL_TYPES
@@ -32,15 +34,40 @@ def written_labels(tree: Mapping[str, Any]) -> dict[str, str]:
 
 def labels_in(tree: Mapping[str, Any]) -> dict[str, str]:
     """Those that count. A payload without `language` may be the original's, which passes over any `policy`."""
-    return written_labels(tree) if tree.get("language") is not None else {}
+    if tree.get("language") is None:
+        return {}
+    try:
+        return written_labels(tree) | _place_in(tree)
+    except PolicyInvalid:
+        return written_labels(tree)
+
+
+def _place_in(tree: Mapping[str, Any]) -> dict[str, str]:
+    policy = tree.get("policy")
+    return parse_place(policy) if isinstance(policy, dict) and tree.get("language") is not None else {}
+
+
+def place_problems(tree: Mapping[str, Any]) -> list[Problem]:
+    """Of `region` and `prefer` at level 1, which passes over the rest of a workflow's policy."""
+    try:
+        _place_in(tree)
+    except PolicyInvalid as error:
+        return [Problem(f"policy.{error.path}", str(error))]
+    return []
 
 
 def contradictions(labels: Mapping[str, str], steps: Iterable[Step]) -> Iterator[Problem]:
-    """Steps that require another value of a label than their workflow does."""
-    required = required_labels(labels)
-    for step in steps if required else ():
+    """Steps that require another value of a label than their workflow does, or ask for another region."""
+    required, region = code_labels(labels), labels.get(REGION)
+    for step in steps if labels else ():
         for name, value in step.policy.labels.items() if step.policy is not None else ():
-            if required.get(name, value) != value:
+            if region is not None and name in (REGION, PREFERRED) and value != region:
+                text = (
+                    f"the whole workflow runs in {region[:80]}, so no step of it runs elsewhere; leave this out, "
+                    'or give the workflow "prefer" in place of "region"'
+                )
+                yield Problem(f"nodes[{step.index}].policy.{'region' if name == REGION else 'prefer'}", text)
+            elif required.get(name, value) != value:
                 text = (
                     f"{name[:80]!r} is {value[:80]!r} here and {required[name][:80]!r} for the whole workflow, "
                     "and no node has both; leave one out"

@@ -34,7 +34,7 @@ from workflow.definition import Definition, FlowEdge, InputSpec, LoadError, Prob
 from workflow.graph import repeated_ids, unknown_targets
 from workflow.infer import infer_type
 from workflow.level2 import load as level2
-from workflow.node_labels import contradictions, labels_in, stand_ins
+from workflow.node_labels import contradictions, labels_in, place_problems, stand_ins
 from workflow.packages.data import faults_of
 from workflow.packages.pins import HEAD, NO_PACKAGES, Packages, chosen_for, pins_in, with_pins
 from workflow.packages.steps import step_types_of
@@ -43,9 +43,9 @@ from workflow.policy import (
     LEVEL2_FIELDS,
     PolicyInvalid,
     WorkflowPolicy,
+    code_labels,
     only_waits,
     parse_policy,
-    required_labels,
 )
 from workflow.steps.base import Step, StepType
 from workflow.steps.json_text import error_text
@@ -268,7 +268,7 @@ class _Loader:
         _check_depth(self._text, tree)
         labels = labels_in(tree)
         chosen = chosen_for(tree, packages, self._step_types) if packages else ()
-        if for_others and required_labels(labels):
+        if for_others and code_labels(labels):
             self._check_sizes(tree)
             self._step_types = stand_ins(tree)
         for package in chosen:
@@ -290,7 +290,7 @@ class _Loader:
                 case "edges":
                     edges = self._edges(self._payload.array(value, "edges", "[]types.Edge") or [])
         inputs = self._inputs(tree.get("inputs"))
-        self._problems += contradictions(labels, steps)
+        self._problems += [*place_problems(tree), *contradictions(labels, steps)]
         self._add_graph_problems(edges)
         self._raise_problems()
         return Definition(

@@ -1,4 +1,4 @@
-"""The `policy` object next to a node's `data`: retries, timeouts, queue, priority, effect class, resources."""
+"""The `policy` object next to a node's `data`: retries, timeouts, queue, region, priority, effect class, resources."""
 
 from __future__ import annotations
 
@@ -9,6 +9,10 @@ from typing import Any, Final, NamedTuple
 from workflow import resources
 from workflow.durations import DurationInvalid, parse_duration_or_days
 from workflow.messages import Concurrency, Fairness, RateLimit, Resources, RetryPolicy, Size, StepPolicy
+from workflow.placing import FIELDS as PLACE_FIELDS
+from workflow.placing import PREFER as PREFER
+from workflow.placing import PREFERRED
+from workflow.regions import REGION, checked_region, regions_max
 
 attempts_max: Final = 1_000_000
 seconds_max: Final = 366 * 86_400.0
@@ -19,8 +23,6 @@ burst_max: Final = 10_000
 weight_min: Final = 0.001
 weight_max: Final = 1000.0
 key_chars_max: Final = 1000
-PREFER: Final = "prefer:"
-"""Before the name of a label that is a wish."""
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """Of language level 2 only: their keys are its expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
@@ -43,6 +45,7 @@ _FIELDS = frozenset(
         "heartbeat_s",
         "queue",
         "labels",
+        *PLACE_FIELDS,
         "priority",
         "effect",
         "on_exhausted",
@@ -93,7 +96,7 @@ def parse_policy(data: Any) -> StepPolicy:
         schedule_to_start_s=_seconds(data, "schedule_to_start_s"),
         heartbeat_s=_seconds(data, "heartbeat_s"),
         queue=queue,
-        labels=parse_labels(data.get("labels")),
+        labels=parse_labels(data.get("labels")) | parse_place(data),
         priority=_integer(data, "priority", 0, 9),
         effect=effect,
         on_exhausted=on_exhausted,
@@ -110,21 +113,22 @@ class WorkflowPolicy(NamedTuple):
 
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
-    labels: Mapping[str, str] = {}
+    labels: Mapping[str, str] = {}  # with those of `region` and `prefer`
 
 
 NO_POLICY: Final = WorkflowPolicy()
+WORKFLOW_FIELDS: Final = (*WorkflowPolicy._fields, *PLACE_FIELDS)
 
 
 def parse_workflow_policy(data: Any) -> WorkflowPolicy:
     """The `policy` beside a workflow's `nodes`. Raises PolicyInvalid."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
-    _refuse_unknown(data, frozenset(WorkflowPolicy._fields), "")
+    _refuse_unknown(data, frozenset(WORKFLOW_FIELDS), "")
     return WorkflowPolicy(
         _parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
         _parse_rate(data["rate"]) if data.get("rate") is not None else None,
-        parse_labels(data.get("labels")),
+        parse_labels(data.get("labels")) | parse_place(data),
     )
 
 
@@ -276,6 +280,11 @@ def required_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if not name.startswith(PREFER)}
 
 
+def code_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Required ones by which nodes may have other Python modules. A region is only a place."""
+    return {name: value for name, value in required_labels(labels).items() if name != REGION}
+
+
 def labels_text(labels: Mapping[str, str]) -> str:
     """As `--labels` takes them."""
     return ",".join(f"{name}={value}" for name, value in sorted(labels.items()))
@@ -290,3 +299,35 @@ def parse_labels(data: Any) -> dict[str, str]:
     if len(data) > labels_max:
         raise PolicyInvalid("labels", f"too many: {len(data)} (limit: {labels_max})")
     return dict(data)
+
+
+def parse_place(policy: Mapping[str, Any]) -> dict[str, str]:
+    """The label that its `region` or its `prefer` stands for. Raises PolicyInvalid."""
+    region, prefer = policy.get("region"), policy.get("prefer")
+    if region is not None and prefer is not None:
+        text = (
+            "does not go with region: only nodes of that region run it, whatever is preferred; leave one out"
+        )
+        raise PolicyInvalid("prefer", text)
+    if region is not None:
+        if type(region) is not str:
+            several = '; for several write "prefer"' if type(region) is list else ""
+            raise PolicyInvalid("region", f'must be the name of one region, such as "us-east"{several}')
+        return {REGION: _region(region, "region")}
+    if prefer is None:
+        return {}
+    if type(prefer) is not list or not 0 < len(prefer) <= regions_max or {*map(type, prefer)} != {str}:
+        text = f'must be a list of 1 to {regions_max} regions, the best first, such as ["us-east", "eu-west"]'
+        wish = f'; a label is wished by "labels": {{"{PREFER}zone": "a"}}' if isinstance(prefer, dict) else ""
+        raise PolicyInvalid("prefer", text + wish)
+    for at, name in enumerate(prefer):
+        if _region(name, "prefer") in prefer[:at]:
+            raise PolicyInvalid("prefer", f"names {name} twice; leave one out")
+    return {PREFERRED: ",".join(prefer)}
+
+
+def _region(name: str, path: str) -> str:
+    try:
+        return checked_region(name)
+    except ValueError as error:
+        raise PolicyInvalid(path, str(error)) from None

@@ -9,7 +9,7 @@ from workflow import policy, resources
 from workflow.catalogue.entry import Note
 from workflow.catalogue.policies import POLICY, WORKFLOW_POLICY
 from workflow.messages import RetryPolicy
-from workflow.policy import WorkflowPolicy
+from workflow.regions import NAME, region_name_chars_max, regions_max
 
 Json = dict[str, Any]
 
@@ -49,6 +49,7 @@ def policy_schema() -> Json:
             "heartbeat_s": seconds,
             "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
             "labels": _labels(),
+            **_place(),
             "priority": {"type": ["integer", "null"], "minimum": 0, "maximum": 9},
             "effect": {"enum": ["pure", "read", "write", None]},
             "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
@@ -72,10 +73,10 @@ def _described(record: Json, notes: Mapping[str, Note], above: str = "") -> Json
 
 def limits_schema() -> Json:
     """Of a whole workflow."""
-    fields = {**_flow(), "labels": _labels()}
+    fields = {**_flow(), "labels": _labels(), **_place()}
     schema = {
         "type": ["object", "null"],
-        "properties": {name: fields[name] for name in WorkflowPolicy._fields},
+        "properties": {name: fields[name] for name in policy.WORKFLOW_FIELDS},
         "additionalProperties": False,
     }
     return _described(schema, WORKFLOW_POLICY)
@@ -115,6 +116,21 @@ def _labels() -> Json:
         "type": ["object", "null"],
         "additionalProperties": {"type": "string"},
         "maxProperties": policy.labels_max,
+    }
+
+
+def _place() -> Json:
+    """That a policy has only one of the two is the loader's to say."""
+    name = {"pattern": f"^{NAME.pattern}$", "maxLength": region_name_chars_max}
+    return {
+        "region": {"type": ["string", "null"], **name},
+        "prefer": {
+            "type": ["array", "null"],
+            "items": {"type": "string", **name},
+            "minItems": 1,
+            "maxItems": regions_max,
+            "uniqueItems": True,
+        },
     }
 
 

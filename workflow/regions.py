@@ -11,12 +11,12 @@ region_name_chars_max: Final = 32
 REGION: Final = "=region"
 """The label that has a node's region. `--labels` cannot give a name with `=`: a label `region` stays the user's own."""
 
-_NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
+NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 
 
 def checked_region(name: str) -> str:
     """`name`, if a region may be called so. Raises ValueError."""
-    if len(name) > region_name_chars_max or _NAME.fullmatch(name) is None:
+    if len(name) > region_name_chars_max or NAME.fullmatch(name) is None:
         raise ValueError(
             f"{name[:80]!r} is no name of a region: 1 to {region_name_chars_max} small letters and digits, "
             "with hyphens between them, such as eu-west"

@@ -10,7 +10,7 @@ import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.other_code import python_steps
-from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL, TEMPLATES_LEVEL
+from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL, REGIONS_LEVEL, TEMPLATES_LEVEL
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -23,7 +23,9 @@ from workflow.level2.analytics import asks_tables
 from workflow.level2.children import places_of_labels
 from workflow.messages import ControlPlan
 from workflow.packages.pins import NO_PACKAGES, Packages
+from workflow.placing import PREFERRED, without_place
 from workflow.plan import Plan, compile_plan
+from workflow.regions import REGION
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
 from workflow.trials.sampled import SAMPLED_TYPES
@@ -111,7 +113,7 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         needs.append(Need(6, TRIAL, "it is a trial"))
         if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
             needs.append(Need(TEMPLATES_LEVEL, TRIAL, "it is a trial on a sample"))
-    if definition.limits.labels:
+    if without_place(definition.limits.labels):
         needs.append(Need(10, "policy.labels", "it has `labels` for all its steps"))
     needs += [
         Need(10, place, "a sub-workflow is named with `@` or by a label")
@@ -128,6 +130,14 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         Need(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
         for step in definition.steps
         if step.policy is not None and step.policy.resources is not None
+    ]
+    asked = {"policy": definition.limits.labels}
+    asked |= {f"{places[step.id]}.policy": step.policy.labels for step in definition.steps if step.policy}
+    needs += [
+        Need(REGIONS_LEVEL, f"{place}.{field}", f"a policy has `{field}`")
+        for place, labels in asked.items()
+        for field, label in (("region", REGION), ("prefer", PREFERRED))
+        if label in labels
     ]
     return tuple(needs)
 

@@ -18,7 +18,7 @@ from workflow.messages import ControlPlan
 from workflow.node_labels import python_name
 from workflow.payload import problems_max
 from workflow.plan import Plan
-from workflow.policy import labels_text, required_labels
+from workflow.policy import code_labels, labels_text
 
 _BY_CAUTION: Final = ("pure", "read", "write")
 
@@ -64,7 +64,7 @@ def fitted(control: ControlPlan, steps: Sequence[PythonStep], nodes: Sequence[No
     for step in steps:
         policy = segments[step.segment].policy
         assert policy is not None
-        labels = required_labels(policy.labels)
+        labels = code_labels(policy.labels)
         there = [node.means for node in nodes if labels.items() <= node.labels.items()]
         declared = [means.step_types[step.name] for means in there if step.name in means.step_types]
         effect = policy.effect or max(declared, key=_BY_CAUTION.index, default="write")

@@ -31,6 +31,10 @@ POLICY: Final[Mapping[str, Note]] = {
     "heartbeat_s": Note("A running attempt that is silent for so many seconds counts as lost.", rare=True),
     "queue": Note("Only nodes that take this queue run the step.", rare=True),
     "labels": Note("Only nodes that have all of these labels run the step.", rare=True),
+    "region": Note("Only nodes of this region run the step.", example="us-east", rare=True),
+    "prefer": Note(
+        "Regions whose nodes run the step while they have room, the best first. Not with `region`.", rare=True
+    ),
     "priority": Note("Of steps that wait for a worker, 9 goes first and 0 last.", rare=True),
     "effect": Note(
         "After a crash `pure` and `read` steps run again; a `write` only if it has retries.", rare=True
@@ -66,4 +70,9 @@ WORKFLOW_POLICY: Final[Mapping[str, Note]] = {
     "concurrency": Note("Bounds how many executions are under way at once."),
     "rate": Note("Bounds how often an execution begins."),
     "labels": Note("Only nodes that have all of these labels run its steps.", rare=True),
+    "region": Note("Only nodes of this region run its steps.", example="us-east", rare=True),
+    "prefer": Note(
+        "Regions whose nodes run its steps while they have room, the best first. Not with `region`.",
+        rare=True,
+    ),
 }

@@ -15,6 +15,7 @@ from workflow import payload
 from workflow.definition import LoadError, Problem
 from workflow.inputs import bind_inputs
 from workflow.level2.plan import ERROR_PORT
+from workflow.placing import as_written
 from workflow.trials.asked import Asked, Fed, Lacks
 from workflow.trials.drawing import Link, reach
 from workflow.trials.given import GIVEN, INDEXES, KEPT, PICK, PREFIX, STATE, TRIAL, state_value
@@ -368,7 +369,7 @@ class _Deriving:
         if "packages" in tree:
             definition["packages"] = tree["packages"]
         if drawing.labels:
-            definition["policy"] = {"labels": drawing.labels}
+            definition["policy"] = as_written(drawing.labels)
         if self.is_whole:
             names = ("workflow_id", "policy") if drawing.level == 2 else ("workflow_id",)
             own = {name: drawing.field(tree, name) for name in names}

@@ -21,7 +21,7 @@ from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_
 from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.node_labels import labels_in
 from workflow.packages.data import schema_with_code, with_code_quoted
-from workflow.policy import required_labels
+from workflow.policy import code_labels
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
@@ -114,7 +114,7 @@ class Drawing:
             raise LoadError("language: must be 1 or 2", [Problem("language", "must be 1 or 2")])
         self.level = language or 1
         self.labels = labels_in(tree)
-        self.own = {} if required_labels(self.labels) else own  # those nodes may have other code
+        self.own = {} if code_labels(self.labels) else own  # those nodes may have other code
         self.described = described or {}
         self.own = {
             **self.own,

@@ -20,6 +20,7 @@ from workflow.level2.types import GIVE_WAY, SHAPES
 from workflow.node_labels import python_name, stand_ins
 from workflow.packages.data import looks_like_template, schema_with_code, with_code_quoted
 from workflow.packages.pins import KEY, NO_PACKAGES, Packages, step_names, usable_in, versions_of
+from workflow.placing import as_written
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
@@ -165,6 +166,7 @@ def _kept(workflow: Definition, step: Step) -> dict[str, Any]:
         data = _texts(data, lambda text: _without_secrets(text) if looks_like_template(text) else text)
     if step.policy is not None and python_name(step, workflow.level):  # its module may be on some nodes only
         policy |= {name: getattr(step.policy, name) for name in ("queue", "labels", "timeout_s")}
+        policy |= as_written(step.policy.labels)
     return {"id": step.id, "type": step.type, "data": data, "policy": policy or None}
 
 

@@ -25,7 +25,7 @@ from node.coordinator.state.tables import Rows, Table
 from node.values.error_texts import BAD_ANSWER, NO_ANSWER
 from workflow.messages import ControlPlan, SegmentResult, StepError
 from workflow.node_labels import labels_in
-from workflow.policy import labels_text, required_labels
+from workflow.policy import code_labels, labels_text
 
 OPEN: Final = "open"
 HALF_OPEN: Final = "half_open"
@@ -318,7 +318,7 @@ def _nodes_of(payload: bytes) -> str:
         labels = labels_in(json.loads(payload))
     except (ValueError, AttributeError):
         return ""
-    return labels_text(required_labels(labels))[:DESTINATION_CHARS_MAX]
+    return labels_text(code_labels(labels))[:DESTINATION_CHARS_MAX]
 
 
 def _data_of_steps(payload: bytes) -> dict[str, Any]:
