@@ -378,6 +378,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
         console.print(f"workflow  {execution.workflow_id}{version}{label}")
     if (end := execution.expected_end) is not None:
         console.print(f"expected_end {range_text(end.earliest, end.latest)}")
+    if (waited_s := execution.waited_for_regions_s) is not None:
+        console.print(f"waited    {waited_s:.3f} s for other regions")
     if isinstance(execution.inputs, dict) and execution.inputs:
         given = [f"{name} {value_text(value)}" for name, value in execution.inputs.items()]
         console.print(Text(one_line(f"input     {'  '.join(given)}")))

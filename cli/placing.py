@@ -32,6 +32,7 @@ class Need:
     running: int = 0
     waiting: int = 0
     load: float = 0.0  # runners; with a size: how many of those that wait should run at once
+    region: str = ""  # that they require
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +45,7 @@ class Shape:
     slots: int | None = None
     offer: Amounts | None = None
     has_walls: bool | None = None
+    region: str | None = None
 
     def takes(self, need: Need) -> bool:
         """If it has nothing else."""
@@ -51,6 +53,7 @@ class Shape:
         return (
             (self.queues is None or need.queue in self.queues)
             and need.labels.items() <= labels.items()
+            and (not need.region or self.region in (None, need.region))
             and not (need.is_steady and PREEMPTIBLE in labels.items())
             and not (need.needs_walls and self.has_walls is False)
             and (need.size is None or self.offer is None or _times(need.size, self.offer) >= 1)

@@ -71,7 +71,8 @@ class PoolScaler:
         supplies = self._by_price([self._supply(kind, mine[kind.name], rooms) for kind in self._kinds])
         scaled = {worker.id for workers in mine.values() for worker in workers}
         others = [_node(room) for id, room in rooms.items() if room["takes_tasks"] and id not in scaled]
-        needs = [Need(**{each.name: need[each.name] for each in fields(Need)}) for need in work["needs"]]
+        names = {each.name for each in fields(Need)}
+        needs = [Need(**{name: need[name] for name in names & need.keys()}) for need in work["needs"]]
         self._decide(now, needs, others, supplies)
         holding = {id for id, room in rooms.items() if room["held"]}
         for kind in self._kinds:
@@ -86,6 +87,7 @@ class PoolScaler:
         alike = [room for id, room in rooms.items() if id in ids]
         if not alike and not kind.is_described and kind.shape.offer is None:
             alike = [room for room in rooms.values() if room["labels"].get(KIND_LABEL) == kind.name]
+            alike = [room for room in alike if kind.shape.region in (None, room.get("region", ""))]
         if alike:
             kind.shape = _node(alike[-1]).shape
         nodes = [_node(room) for id, room in rooms.items() if id in ids and room["takes_tasks"]]
@@ -187,6 +189,7 @@ def _node(room: Json) -> Node:
         slots=room["slots"],
         offer=room["offer"] or {},
         has_walls=room["has_walls"],
+        region=room.get("region", ""),
     )
     return Node(shape, room["held"] or {})
 
@@ -196,5 +199,6 @@ def _need_text(need: Need) -> str:
     asked = [f"{name}={value}" for name, value in sorted(need.labels.items())]
     asked += [amount_text(name, amount) for name, amount in (need.size or {}).items()]
     asked += ["a node that is not pre-emptible"] * need.is_steady + ["walls"] * need.needs_walls
+    asked += [f"a node with --region {need.region}"] if need.region else []
     text = f"queue {need.queue}" + (f" and needs {', '.join(asked)}" if asked else "")
     return "".join(each if each.isprintable() else "?" for each in text)

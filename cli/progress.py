@@ -30,7 +30,9 @@ from thaiyyal.errors import ClientError
 
 _REFUSALS_SHOWN = 5
 _HELD_UP_S = 2.0
-_HELD_UP_BY = frozenset({"too_big", "quota", "only_preemptible"})
+_HELD_UP_BY = frozenset(
+    {"too_big", "quota", "only_preemptible", "no_region", "region_away", "region_drained", "region_drill"}
+)
 
 
 async def follow(

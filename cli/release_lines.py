@@ -54,12 +54,13 @@ def use_lines(use: Use) -> list[str]:
     lines = [f"live executions: {counts}"] if counts else []
     for each in use.node_labels:
         labels = ",".join([f"{name}={value}" for name, value in each.labels.items()])
+        where = f" with {labels}" * bool(labels) + f" in region {each.region}" * bool(each.region)
         by = [f"{each.executions} live execution{'s' * (each.executions > 1)}"] if each.executions else []
         by += ["new starts"] if each.starts else []
         versions = ", ".join(map(str, each.versions))
         lines.append(
             one_line(
-                f"nodes with {labels}: {each.nodes or 'none'}, needed by {' and '.join(by)} (version {versions})"
+                f"nodes{where}: {each.nodes or 'none'}, needed by {' and '.join(by)} (version {versions})"
             )
         )
     return lines

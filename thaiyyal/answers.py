@@ -96,6 +96,7 @@ class Execution:
     inputs: Any = None  # where they were asked for
     workflow_label: str | None = None  # by which it was started
     expected_end: ExpectedTime | None = None  # of one under way that is read, where enough is known
+    waited_for_regions_s: float | None = None  # None: it has not waited for another region
 
     @property
     def is_terminal(self) -> bool:

@@ -119,6 +119,7 @@ class NodeLabels:
     executions: int
     starts: bool
     nodes: int
+    region: str = ""  # that they require
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,6 +53,11 @@ def resume_command(name: str, reason: str, by: str, addresses: list[str], as_jso
     _show_queues(queues, as_json=as_json)
 
 
+def _waiting(queue: Mapping[str, Any]) -> int | str:
+    only = [f"{count} for {region}" for region, count in queue.get("waiting_by_region", {}).items()]
+    return f"{queue['waiting']} ({', '.join(only)})" if only else int(queue["waiting"])
+
+
 def _show_queues(queues: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
     if as_json:
         print_json([dict(queue) for queue in queues])
@@ -63,7 +68,7 @@ def _show_queues(queues: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
     rows = [
         (
             queue["name"],
-            queue["waiting"],
+            _waiting(queue),
             queue["workers"],
             queue["slots"],
             f"{queue['paused_since']} {queue['paused_by']} {queue['reason']}".strip()

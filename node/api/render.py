@@ -26,6 +26,7 @@ from node.coordinator.engine import (
     usage_object,
 )
 from node.coordinator.state.starter import Starter
+from node.coordinator.state.waited import waited_in
 from node.values.names import with_names
 from workflow.codec import decode
 from workflow.messages import StepError
@@ -150,7 +151,10 @@ def execution_json(view: ExecutionView) -> bytes:
     if view.steps is not None:
         parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
     if view.usage is not None:
-        parts += [b',"usage":', _encode(usage_object(view.usage))]
+        if view.steps is not None:
+            parts += [b',"usage":', _encode(usage_object(view.usage))]
+        if view.usage.meters and (waited_us := waited_in(view.usage)):
+            parts += [b',"waited_for_regions_s":', _encode(waited_us / 1e6)]
     if view.parent is not None:
         parts.append(b',"parent":"%b"' % view.parent.encode())
     if view.origin is not None:

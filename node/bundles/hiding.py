@@ -26,7 +26,7 @@ from node.coordinator.state.deadletters import BY_POLICY
 from node.coordinator.state.state import Execution, Loop
 from node.coordinator.state.workflows import NO_DRAW
 from workflow import codec
-from workflow.messages import Spawn, Usage
+from workflow.messages import WAITED, Spawn, Usage
 from workflow.values import (
     Bytes,
     JsonNumber,
@@ -117,7 +117,10 @@ class Hiding(Walk):
     def thing(self, thing: Any) -> Any:
         """See Walk: numbers that values may have decided, as far as they make no difference to the run rule."""
         if isinstance(thing, Usage) and thing.meters:
-            meters = [(name, float(self._stand_ins.number(amount))) for name, amount in thing.meters]
+            meters = [
+                (name, amount if name == WAITED else float(self._stand_ins.number(amount)))
+                for name, amount in thing.meters
+            ]
             return replace(thing, meters=tuple(sorted(meters)))
         if isinstance(thing, Spawn | Loop):
             most = max(len(thing.items), 1)

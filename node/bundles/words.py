@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from workflow.level2.shapes import has_template
-from workflow.messages import ControlPlan
+from workflow.messages import WAITED, ControlPlan
 from workflow.versions.meaning import parsed
 
 FIELDS: Final = frozenset(
@@ -65,7 +65,7 @@ class Words:
     """Of all definitions of one bundle."""
 
     def __init__(self) -> None:
-        self.names: set[str] = {*FIELDS, "default"}
+        self.names: set[str] = {*FIELDS, "default", WAITED}
         self.ports: set[str] = set(_PORTS)
         self.steps: set[str] = set()
         self.phrases: set[str] = set()

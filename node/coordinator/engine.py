@@ -106,8 +106,8 @@ def usage_object(usage: Usage) -> dict[str, Any]:
         "bytes_out": usage.bytes_out,
         "calls": usage.calls,
     }
-    if usage.meters:
-        shown["meters"] = {name: int(each) if each % 1 == 0 else each for name, each in sorted(usage.meters)}
+    if usage.meters and usage.metered:
+        shown["meters"] = {name: int(each) if each % 1 == 0 else each for name, each in sorted(usage.metered)}
     return shown
 
 
@@ -155,7 +155,8 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     deduplicated: bool = False
     parent: str | None = None  # the execution whose sub_workflow step started this one
     origin: str | None = None  # the execution that this one was forked from
-    usage: Usage | None = None  # of all attempts, with `steps`
+    usage: Usage | None = None
+    """With `steps`: of all attempts. Also without them it tells what it has waited for other regions, if anything."""
     signal: SignalView | None = None  # in the answer to a signal
     starter: Starter | None = None  # what has started it by itself
     label: str = ""  # by which it was started

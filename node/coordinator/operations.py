@@ -195,6 +195,7 @@ class QueueDemand(Struct, frozen=True, kw_only=True, array_like=True):
     slots_busy: float
     slots_voters: int  # of `slots`
     workers: int
+    by_region: dict[str, int] = {}  # of `backlog`: those that may run in one region only
 
 
 class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
@@ -213,3 +214,4 @@ class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
     handed_out: int = 0
     unfit: int = 0
     claimed_by: str = ""  # who else `paused_by` said to be
+    by_region: dict[str, int] = {}  # of `waiting`: those that may run in one region only

@@ -13,7 +13,8 @@ from msgspec import Struct
 
 from node.coordinator.state.members import Member
 from workflow.messages import ControlPlan, Resources, SegmentPlan, Size
-from workflow.policy import labels_text, required_labels
+from workflow.placing import where_text
+from workflow.policy import required_labels
 from workflow.resources import CPU, MEMORY, PREEMPTIBLE, amount_text, amounts_of, fits, memory_text, size_text
 
 warnings_max: Final = 100
@@ -79,7 +80,7 @@ def _lack(segment: SegmentPlan, asked: Resources, rooms: Sequence[Room]) -> tupl
 
 
 def _that_takes(queue: str, labels: Mapping[str, str]) -> str:
-    return f" of the queue {queue}" + (f" with {labels_text(labels)[:200]}" if labels else "")
+    return f" of the queue {queue}{where_text(labels)[:206]}"
 
 
 def _beyond(asked: Size, sizes: Sequence[Size], which: str) -> tuple[str, str]:

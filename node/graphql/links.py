@@ -32,7 +32,7 @@ from node.graphql.types import Types
 _NOT_IN_LISTS: Final = frozenset(
     {
         *("workflow_version", "workflow_label", "node_results", "final_output", "error", "priority"),
-        *("parent", "origin", "started_by", "expected_end"),
+        *("parent", "origin", "started_by", "expected_end", "waited_for_regions_s"),
     }
 )
 _WITH_STEPS: Final = frozenset({"steps", "usage"})

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from node.beat import phase_s
+from node.cluster.arrivals import Arrivals
 from node.cluster.control import ClusterControl
 from node.cluster.engine_server import EngineServer
 from node.cluster.replicas import ReplicaCalls
@@ -39,6 +40,7 @@ class Voter:
         self.meter = LogMeter()
         self._mesh = links.mesh
         self._watch = links.watch
+        self._vicinity = links.vicinity
         self._log: Raft | None = None
         links.distances.log_status = self.status
         coordinator.leader.placing.ways = links.distances
@@ -65,6 +67,10 @@ class Voter:
         )
         links.mesh.handle(LinkClass.TASK, on_down=self._task_link_down)
 
+    def count_arrivals(self, arrivals: Arrivals) -> None:
+        """Of the starts that other nodes pass on."""
+        self._server.arrivals = arrivals
+
     async def open_log(
         self, settings: NodeSettings, address: str, *, control: ClusterControl, trust: TrustParts
     ) -> Raft:
@@ -74,6 +80,8 @@ class Voter:
         def members_changed() -> None:
             trust.members_changed()
             self.workers.members_changed()
+            membership = coordinator.state.membership
+            self._vicinity.members_changed(membership.members.values(), membership.removed)
             control.steering.poke()  # a new cluster has its feature level before anything runs on it
 
         self.has_founded = is_founding(directory)

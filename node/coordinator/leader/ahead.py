@@ -5,7 +5,8 @@ come, first served, whatever its priority and flow. So the leader sends ahead on
 report tells of its run, taken from the time that it was away, is how long it waited at the worker. While that is short
 and the worker has all it may, the window grows; above `target_s` it shrinks to what would have waited so long. With
 long tasks that is one more than there are slots; with short ones it grows to what the worker takes, and with I/O too,
-however late its reports are: it never waits for a slot.
+however late its reports are: it never waits for a slot. The way to another region and back is no wait: what the slots
+run meanwhile is given besides.
 
 Pure; one per worker, of one leader.
 """
@@ -36,6 +37,7 @@ class Window:
         "_target_s",
         "aim",
         "size",
+        "way_s",
     )
 
     def __init__(self, slots: int, target_s: float) -> None:
@@ -50,6 +52,8 @@ class Window:
         self.size = self._start
         self.aim = 0.0
         """What its slots run within `target_s`, with what runs; 0: not known."""
+        self.way_s = 0.0
+        """To its region and back, where that is not the leader's."""
 
     def resize(self, slots: int) -> None:
         """The worker has so many slots now."""
@@ -70,17 +74,23 @@ class Window:
         self._ended_at = now
         self._run_s += (ran_s - self._run_s) * (_SHARE if self._run_s else 1.0)
         run_s = self._run_s if self._run_s > RUN_S_MIN else RUN_S_MIN
-        self.aim = aim = self._slots * (1.0 + self._target_s / run_s)
+        aim = self._slots * (1.0 + self._target_s / run_s)
         least = aim / 2
         if least < self._least:
             least = self._least
+        way_s = self.way_s
+        if way_s:
+            on_the_way = self._slots * way_s / run_s
+            aim, least, wait_s = aim + on_the_way, least + on_the_way, wait_s - way_s
+        self.aim = aim
         if self.size < least:
             self.size = least
         if wait_s > self._target_s:
             self._slow_at = now
             if handed_at > self._cut_at:  # what was handed out before the last cut says nothing new
                 self._cut_at = now
-                fitting = min(self.size, float(under_way)) * max(self._target_s / wait_s, 0.25)
+                share = (self._target_s + way_s) / (wait_s + way_s)
+                fitting = min(self.size, float(under_way)) * max(share, 0.25)
                 self.size = max(least, fitting)
         elif under_way >= self.size - 1.0 and wait_s < self._target_s / 2 and handed_at > self._slow_at:
             # This wait is that of a smaller window. Where tasks queue for the slots, it would lead past the aim.

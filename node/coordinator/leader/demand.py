@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence, Sized
 from typing import Final
 
 from node.coordinator.leader.scheduler import Scheduler
+from node.coordinator.leader.standing import by_region
 from node.coordinator.leader.workers import Worker
 from node.coordinator.operations import QueueDemand
 from workflow.resources import amounts_of
@@ -114,11 +115,13 @@ class Demand:
             names.update(worker.queues or ())
         oldest = scheduler.oldest()
         open_to_nodes = dict(backlog)  # what more of them would help
-        for lane in scheduler.waiting_reasons():
+        lanes = scheduler.waiting_reasons()
+        for lane in lanes:
             if lane.is_bounded or lane.queue in scheduler.paused_queues:
                 open_to_nodes[lane.queue] -= lane.waiting
         return [
-            self._view(name, backlog, open_to_nodes, oldest, cluster_time) for name in ("", *sorted(names))
+            self._view(name, backlog, open_to_nodes, oldest, cluster_time, by_region(lanes, name))
+            for name in ("", *sorted(names))
         ]
 
     def done_per_s(self, workers: Sequence[Worker]) -> float:
@@ -136,6 +139,7 @@ class Demand:
         open_to_nodes: Mapping[str, int],
         oldest: Mapping[str, float],
         cluster_time: float,
+        in_regions: dict[str, int],
     ) -> QueueDemand:
         takes = [
             worker
@@ -158,6 +162,7 @@ class Demand:
             slots_busy=busy,
             slots_voters=slots - sum(worker.slots for worker in others),
             workers=len(others),
+            by_region=in_regions,
         )
 
 

@@ -12,7 +12,7 @@ from node.coordinator.engine import DRAFT_VERSION
 from node.coordinator.leader.breakpoints import with_breakpoints
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
-from node.coordinator.leader.lanes import PACKAGE, STEADY, Claim, Labels, with_walls
+from node.coordinator.leader.lanes import PACKAGE, STEADY, UNDRILLED, Claim, Labels, with_walls
 from node.coordinator.leader.marking import keys_for
 from node.coordinator.leader.scheduler import is_current, key_of, labels_of
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
@@ -51,6 +51,7 @@ class Dispatching:
         self._submit = leader.proposing.submit
         self._replica = replica
         self._scheduler = leader.scheduler
+        self._placing = leader.placing
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
@@ -133,11 +134,14 @@ class Dispatching:
         policy, pin = program.policies[segment], program.segments[segment].package
         needs_walls = bool(rights.texts) and self.ruled.needs_walls(rights, ready)
         stays_off = self._has_preemptible and program.writes[segment]
-        if policy is None and not pin and not stays_off:
+        avoids_drill = self._placing.has_drill and program.writes[segment]
+        if policy is None and not pin and not stays_off and not avoids_drill:
             return _WALLS_ALONE if needs_walls else ((), ())
         required, preferred = labels_of(policy.labels if policy is not None else {})
         if stays_off and PREEMPTIBLE not in required:
             required = (*required, STEADY)
+        if avoids_drill:
+            required = (*required, UNDRILLED)
         if pin:
             required = (*required, (PACKAGE, pin))
         return with_walls(required, needs_walls), preferred
@@ -153,8 +157,13 @@ class Dispatching:
     def keep_writes_off(self) -> None:
         """A pre-emptible worker has come. Until the first one does, writes need no lanes of their own."""
         if not self._has_preemptible:
-            self._has_preemptible, self._changes = True, None
-            self.follow_rules()
+            self._has_preemptible = True
+            self.sort_anew()
+
+    def sort_anew(self) -> None:
+        """Attempts ask something else of workers than when they were lined up."""
+        self._changes = None
+        self.follow_rules()
 
     def _take_rules(self) -> None:
         state = self._replica.state
@@ -163,7 +172,7 @@ class Dispatching:
         has_shares = any(quota.share is not None for quota in state.access.quotas.values())
         self._share = 1.0 if has_shares else None
         is_ruled = state.rights.texts or self._scheduler.bounds.most
-        self._is_plain = not (is_ruled or has_shares or self._has_preemptible)
+        self._is_plain = not (is_ruled or has_shares or self._has_preemptible or self._placing.has_drill)
 
     def _sort_some(self) -> None:
         for _ in range(min(len(self._unsorted), _SORTED_AT_ONCE)):
@@ -229,11 +238,16 @@ class Dispatching:
         if not self._leader.is_leading or not len(self._scheduler):
             return
         now, at = self._leader.cluster_time, self._loop.time()
+        if self._placing.ways.is_spread:
+            self._placing.look(at)
         count_max = self._leader.admission.hand_outs(self._replica.state)
         if self._scheduler.has_sized and self._is_turn_of_sized(at):
             batches, grants = self._assign_with_sized(now, count_max, at)
         else:
             batches, grants = self._scheduler.assign(now, count_max, at=at)
+        if self._scheduler.spread is not None:
+            self._placing.handed_out(self._scheduler.spread)
+            self._leader.demand.count_by_region(batches)
         batches, refused = self._leader.guard.sift(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -310,6 +324,8 @@ class Dispatching:
     def _ask_for(self, grants: list[AttemptKey]) -> None:
         """Writes above the window are handed out when that is committed."""
         self._submit(c.Grant(grants))
+        if self._placing.ways.is_spread:
+            self._placing.granting(grants)
 
     def watch_heartbeats(self, ready: Ready) -> None:
         """From now on, if its step has to send them."""

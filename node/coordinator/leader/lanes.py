@@ -35,6 +35,8 @@ PACKAGE: Final = "="
 """The name of a required label whose value is a pin: the worker has to have that package."""
 STEADY: Final = ("", "a node that is not pre-emptible")
 """Among required labels, as WALLS: of a write that does not ask for such a node."""
+UNDRILLED: Final = ("", "a node that no drill keeps from writes")
+"""The same: of every write, while there is a drill."""
 
 
 class Claim(NamedTuple):

@@ -5,8 +5,8 @@
 One proposal carries everything of a moment; while it is being synced the next one fills. There is no asyncio task per
 execution, task or request: waiting clients are `Waiter`s, answered in the apply of their batch. All on one loop.
 
-Its parts: `proposals.py` (inbox and log), `dispatch.py` (to workers), `reports.py` (back from them), `hedges.py`
-(slow ones), `alarms.py`, `guard.py` (breakers), `admission.py`, `expected.py` (when things will end).
+Its parts: `proposals.py` (inbox and log), `dispatch.py` (to workers), `reports.py` (back from them), `hedges.py` (slow
+ones), `alarms.py`, `guard.py` (breakers), `admission.py`, `expected.py` (when things will end), `placing.py` (regions).
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from node.coordinator.leader.expected import Expectations
 from node.coordinator.leader.guard import Guard
 from node.coordinator.leader.hedges import Hedging
 from node.coordinator.leader.needs import Needs
+from node.coordinator.leader.placing import Placing
 from node.coordinator.leader.proposals import Log, Proposing, Receipt
 from node.coordinator.leader.reports import Reporting
 from node.coordinator.leader.scheduler import Scheduler, is_current, key_of
@@ -76,6 +77,7 @@ class Leader:
         self.is_leading = False
         self.proposing = Proposing(settings, cluster_clock, rng, self.later, replica.read_ahead)
         self.scheduler = Scheduler(aging_s=settings.aging_s, aging_every=settings.aging_every)
+        self.placing = Placing(self, settings.ahead_s)
         self.demand = Demand(self.scheduler)
         self.needs = Needs(self)
         self.admission = Admission(settings, self.proposing, self.scheduler)
@@ -131,14 +133,18 @@ class Leader:
         self.is_leading = True
         self._clear()
         self.proposing.open(journal)
+        self.placing.follow()
         self.scheduler.paused_queues = state.paused_queues
         if state.limits != (limits := self._settings.limits.at_level(state.level)):
             self.proposing.submit(c.Configure(limits))
         ready, timers = outstanding(state)
         running = {key for _, key, _ in self.scheduler.all_running()}
         takeover = self._takeover = self.begin_takeover()
+        no_write_is_out = state.regions.no_write_is_out
         for item in ready:
-            if takeover is not None and item.attempt.stage == Stage.ACTIVE:
+            if no_write_is_out and item.program.writes[item.attempt.segment] and self.wants(item):
+                self.dispatching.push(item)
+            elif takeover is not None and item.attempt.stage == Stage.ACTIVE:
                 takeover.hold(item)
                 self.scheduler.bounds.unknown.add(item.execution.tenant)
             else:
@@ -378,6 +384,7 @@ class Leader:
 
     def _clear(self) -> None:
         self.scheduler.clear()
+        self.placing.clear()
         self.demand.clear()
         self.alarms.clear()
         self._takeover = None
@@ -460,6 +467,11 @@ class Leader:
             self.scheduler.paused_queues is not self._replica.state.paused_queues
         ):  # a snapshot has brought others
             self.scheduler.paused_queues = self._replica.state.paused_queues
+        placing, regions = self.placing, self._replica.state.regions
+        if regions is not placing.followed or regions.revision != placing.revision:
+            placing.follow()
+        if fx.finished and placing.ways.is_spread:
+            placing.finished(fx.finished)
         self.dispatching.follow_rules()
         self.alarms.drop(fx.timers_cleared)
         if fx.timers:
@@ -506,6 +518,7 @@ class Leader:
         worker = Worker(worker_id, sink, capacity, queues, labels, window)
         worker.since = self._loop.time()
         self.scheduler.add_worker(worker)
+        self.placing.attached(worker)
         if worker.is_preemptible:
             self.dispatching.keep_writes_off()
         self.dispatching.schedule()
@@ -513,7 +526,10 @@ class Leader:
     def set_capacity(self, worker_id: str, capacity: int) -> None:
         """A worker has more or fewer slots than before. 0: it finishes what it has and gets nothing more."""
         worker = self.scheduler.workers.get(worker_id)
-        if worker is not None and worker.capacity != capacity:
+        if worker is None:
+            return
+        worker.credits = capacity
+        if worker.capacity != capacity and not worker.is_drained:
             self.scheduler.has_sized_news |= not worker.capacity
             worker.capacity = capacity
             self.dispatching.schedule()

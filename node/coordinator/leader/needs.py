@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec import Struct
 
 from node.coordinator.leader.demand import CLEAR_S, slots_busy, worth
-from node.coordinator.leader.lanes import PACKAGE, STEADY, WALLS, Labels
+from node.coordinator.leader.lanes import PACKAGE, STEADY, UNDRILLED, WALLS, Labels
 from node.coordinator.leader.workers import Worker
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.members import Member
@@ -31,7 +31,7 @@ class Need(Struct, frozen=True, kw_only=True, array_like=True):
     """Attempts that any node can take if it can take one of them."""
 
     queue: str
-    labels: dict[str, str]  # required
+    labels: dict[str, str]  # required, the region among them
     size: Size | None  # of each; None: they take slots
     is_steady: bool  # they stay off pre-emptible nodes
     needs_walls: bool
@@ -131,7 +131,11 @@ class Needs:
         required, _ = self._leader.dispatching.labels_for(ready)
         return _Asks(
             ready.program.queues[ready.attempt.segment],
-            tuple(sorted(each for each in required if each not in (STEADY, WALLS) and each[0] != PACKAGE)),
+            tuple(
+                sorted(
+                    each for each in required if each not in (STEADY, UNDRILLED, WALLS) and each[0] != PACKAGE
+                )
+            ),
             size_of(ready.program, ready.attempt),
             STEADY in required,
             WALLS in required,

@@ -41,6 +41,7 @@ class Reporting:
         self._submit = leader.proposing.submit
         self._replica = replica
         self._scheduler = leader.scheduler
+        self._placing = leader.placing
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self.requeues: dict[AttemptKey, int] = {}
@@ -200,6 +201,9 @@ class Reporting:
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
         if result.error is not None and result.error.item and self._leader.cluster_level < 2:
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
+        if self._placing.ways.is_spread and ready is not None and worker is not None:
+            idle_s = time - ready.attempt.since - duration_s(result)
+            result = self._placing.with_way(result, ready, worker, idle_s)
         self._submit(c.Completed(*key, result, heartbeat, node, held_us), size=size, receipt=receipt)
         if first is not None:
             first.settle()

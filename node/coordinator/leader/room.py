@@ -1,10 +1,11 @@
 """Which worker gets an attempt with `resources`, and which is kept for one that has waited long. Pure; of one leader.
 
-Such an attempt goes only where all of its size is free: of the workers that are liked best, to the one that it fills
-best, so that others stay empty for what is big, or can go. Small ones would take every gap before it is wide enough for
-a big one. So a worker is *kept* for an attempt whose turn has come by its age, and one more for each `aging_s` in which
-none has had room. A kept worker takes others only if they are known to end before the room is there, or leave it.
-Keeping one takes the turn of what has aged, as a hand-out does. Nothing that runs is stopped.
+Such an attempt goes only where all of its size is free: of the workers that are liked best, and of these in the nearest
+region, to the one that it fills best, so that others stay empty for what is big, or can go. Small ones would take every
+gap before it is wide enough for a big one. So a worker is *kept* for an attempt whose turn has come by its age, and one
+more for each `aging_s` in which none has had room. A kept worker takes others only if they are known to end before the
+room is there, or leave it. Keeping one takes the turn of what has aged, as a hand-out does. Nothing that runs is
+stopped.
 """
 
 from __future__ import annotations
@@ -217,6 +218,7 @@ class Rooms:
             key=lambda worker: (
                 worker.id != entry.granted_for,
                 -worker.liking(preferred) if preferred else 0,
+                worker.way_s,
                 len(gaps.left[worker]),  # what has a gpu is left to those who need one
                 gaps.left[worker][MEMORY],
                 gaps.left[worker][CPU],

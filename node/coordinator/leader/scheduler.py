@@ -15,7 +15,8 @@ Attempts of one queue that ask for the same labels wait in one lane. What a work
 5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
-workers.py tells who gets it; but while other lanes have work, a granted write goes where a slot was kept for it.
+workers.py tells who gets it, nearest.py among regions; but while other lanes have work, a granted write goes where a
+slot was kept for it.
 
 Attempts with a size take no slot: they have the same order among themselves, and room.py tells who gets them. Those of
 a tenant with a quota wait while that is used (bounds.py).
@@ -43,6 +44,7 @@ from node.coordinator.leader.lanes import (
     Turns,
     Waiting,
 )
+from node.coordinator.leader.nearest import Nearest, Spread
 from node.coordinator.leader.order import Order
 from node.coordinator.leader.room import Rooms
 from node.coordinator.leader.standing import Onlooker, Standing, WaitingReason
@@ -119,6 +121,8 @@ class Scheduler:
         self._number = 0  # of attempts pushed
         self._turn = 0  # hand-outs
         self.workers: dict[str, Worker] = {}
+        self.spread: Spread | None = None
+        """None: they all stand in the leader's region."""
         self._onlooker = Onlooker(self._busy, self.workers, self._rooms, self.bounds, aging_s)
         self.on_worker: Callable[[], None] = lambda: None
         """One has come."""
@@ -184,14 +188,14 @@ class Scheduler:
         return False
 
     def another_for(self, key: AttemptKey, queue: str, required: Labels) -> Worker | None:
-        """Who could run an attempt beside the worker that has it: with most room, or None."""
+        """Who could run an attempt beside the worker that has it: the nearest with most room, or None."""
         if key in self._second:
             return None
         has = self._where[key]
         fitting = [
             w for w in self.workers.values() if w is not has and w.free > 0 and w.accepts(queue, required)
         ]
-        return max(fitting, key=lambda worker: worker.free, default=None)
+        return max(fitting, key=lambda worker: (-worker.way_s, worker.free), default=None)
 
     def share(self, ready: Ready, worker: Worker) -> None:
         """A second worker has this attempt."""
@@ -442,7 +446,7 @@ class Scheduler:
             if worker.left > 0:
                 free.append(worker)
         horizon = now - self._aging_s
-        candidates: dict[LaneKey, Candidates] = {}
+        candidates: dict[LaneKey, Candidates | Nearest] = {}
         lanes = self._open_lanes() if free else ()
         order = Order(lanes, horizon, self._aging_every) if len(lanes) > 1 else None
         lane = next(iter(lanes), None)
@@ -462,9 +466,11 @@ class Scheduler:
             asks = (*lane.key[:3], None) if lane.tenant else lane.key
             found = candidates.get(asks)
             if found is None:
-                found = candidates[asks] = Candidates(free, asks)
+                found = candidates[asks] = (
+                    Candidates(free, asks) if self.spread is None else Nearest(self.spread, asks, now, at)
+                )
             cost_s = ready.program.costs_s[ready.attempt.segment]
-            best = found.best(ready.attempt, cost_s)
+            best = found.best(ready, cost_s)
             if best is None or (lane.tenant and not self.bounds.admits(entry)):
                 if order is None:
                     break

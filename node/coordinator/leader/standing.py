@@ -2,17 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import asdict
 
 from node.coordinator.leader.bounds import Bounds
 from node.coordinator.leader.lacks import Lack, lack_of
-from node.coordinator.leader.lanes import PACKAGE, STEADY, WALLS, Labels, Lane, LaneKey, Waiting, with_walls
+from node.coordinator.leader.lanes import (
+    PACKAGE,
+    STEADY,
+    UNDRILLED,
+    WALLS,
+    Labels,
+    Lane,
+    LaneKey,
+    Waiting,
+    with_walls,
+)
 from node.coordinator.leader.room import Rooms, could_take, holds
 from node.coordinator.leader.workers import Worker
 from workflow.messages import Size
+from workflow.placing import as_written
+from workflow.regions import REGION
 from workflow.resources import size_text
 
 
@@ -34,7 +47,8 @@ class WaitingReason(Struct, frozen=True, kw_only=True):
 
     def shown(self) -> dict[str, object]:
         """For /v1/stats."""
-        return asdict(self) | {"size": None if self.size is None else size_text(self.size)}
+        size = None if self.size is None else size_text(self.size)
+        return asdict(self) | {"size": size} | as_written(self.labels)
 
 
 class Standing(Struct, frozen=True, kw_only=True):
@@ -61,9 +75,18 @@ class Standing(Struct, frozen=True, kw_only=True):
     lack: Lack | None = None  # what keeps it waiting beside those that are ahead
 
 
+def by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[str, int]:
+    """How many wait that require a region: of one queue, or of all."""
+    counts: Counter[str] = Counter()
+    for lane in lanes:
+        if REGION in lane.labels and queue in ("", lane.queue):
+            counts[lane.labels[REGION]] += lane.waiting
+    return dict(sorted(counts.items()))
+
+
 def _of_nodes(required: Labels) -> dict[str, str]:
     """Those that a node is started with."""
-    return dict(each for each in required if each[0] != PACKAGE and each not in (WALLS, STEADY))
+    return dict(each for each in required if each[0] != PACKAGE and each not in (WALLS, STEADY, UNDRILLED))
 
 
 class Onlooker:
@@ -197,10 +220,12 @@ class Onlooker:
             return lack.text
         queue, required = entry.lane.key[:2]
         asked = f"queue {queue!r}"
-        if required:
+        if others := [each for each in required if each[0] != REGION]:
             asked += " with " + ", ".join(
-                value if name in ("", PACKAGE) else f"{name}={value}" for name, value in required
+                value if name in ("", PACKAGE) else f"{name}={value}" for name, value in others
             )
+        if len(others) < len(required):
+            asked += f" in region {dict(required)[REGION]}"
         fitting = [worker for worker in self._workers.values() if worker.accepts(queue, required)]
         if not fitting:
             return f"none of {len(self._workers)} live workers takes {asked}"

@@ -9,7 +9,7 @@ up has reported what it has, or time is up:
 
 "Had by none" is a proof only if every report was one: a member that could not be asked, one that has restarted since it
 was last accepted (what it had before is gone, and may have run), and a member that was removed while the attempt was
-ACTIVE each leave a doubt.
+ACTIVE each leave a doubt. One that a drill has kept from writes leaves none about these.
 """
 
 from __future__ import annotations
@@ -47,15 +47,23 @@ class TakeOver:
     """Attempts in the air after a change of leader. Decided once; afterwards it holds nothing."""
 
     def __init__(
-        self, awaited: Iterable[str], *, provable: bool = True, doubt_before: float = float("-inf")
+        self,
+        awaited: Iterable[str],
+        *,
+        provable: bool = True,
+        doubt_before: float = float("-inf"),
+        without_writes: Iterable[str] = (),
     ) -> None:
         """`awaited`: members that are up. `provable`: the state knows who could have an attempt at all.
 
         Attempts that became ready before `doubt_before` (cluster time) may be with a member that was removed.
+        `without_writes`: members that are known to have none.
         """
         self._held: dict[AttemptKey, Ready] = {}
         self._awaited = set(awaited)
         self._provable = provable
+        self._restarted: set[str] = set()
+        self._without_writes = frozenset(without_writes)
         self._doubt_before = doubt_before
         self.is_decided = False
 
@@ -88,16 +96,19 @@ class TakeOver:
         """A member has told everything that it has. `continuous`: it lost nothing since it was last accepted."""
         if worker_id in self._awaited:
             self._awaited.discard(worker_id)
-            self._provable = self._provable and continuous
+            if not continuous:
+                self._restarted.add(worker_id)
 
     def decide(self) -> Verdict:
         """With what is known now. The caller acts on it."""
-        certain = self._provable and not self._awaited
+        unknown = self._awaited | self._restarted
+        no_write_is_unknown = unknown <= self._without_writes
         held = list(self._held.values())
         self._held.clear()
         self.is_decided = True
         verdict = Verdict()
         for ready in held:
-            sure = certain and ready.attempt.since > self._doubt_before
+            is_known = no_write_is_unknown if ready.program.writes[ready.attempt.segment] else not unknown
+            sure = self._provable and is_known and ready.attempt.since > self._doubt_before
             (verdict.again if sure else verdict.doubtful).append(ready)
         return verdict

@@ -14,6 +14,8 @@ from node.coordinator.leader.scheduler import labels_of
 from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.state import State
 from node.errors import Conflict
+from node.sites import site_of
+from workflow.placing import options_text, where_text
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -61,9 +63,9 @@ def check_nodes(state: State, name: str, plan: bytes) -> None:
     """Raises Conflict where a step would wait for a node."""
     for labels in sorted(_asked_by(state, plan)):
         if not _nodes_with(state, labels):
-            text = ",".join([f"{label}={value}" for label, value in labels])[:500]
+            where, options = where_text(dict(labels))[:500], options_text(dict(labels))[:500]
             raise Conflict(
-                f"{name} runs on nodes with {text}, and none of these takes work: start one with --labels {text}"
+                f"{name} runs on nodes{where}, and none of these takes work: start one with{options}"
             )
 
 
@@ -78,4 +80,5 @@ def _nodes_with(state: State, labels: Labels) -> int:
         member.labels.items() >= set(labels)
         for member in state.membership.members.values()
         if member.up and member.slots > 0 and not member.draining and member.paused is None
+        if state.regions.takes_tasks(site_of(member.labels).region)
     )

@@ -18,6 +18,8 @@ from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.journal import MIGRATED, Entry, Kind, measured, operation_of, timings_of, told
 from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
 from node.coordinator.state.usage import decode_usage, together
+from node.coordinator.state.waited import MARK as WAITED_MARK
+from node.coordinator.state.waited import waited_us, with_waited
 from node.tenants import name_of
 from workflow.messages import ControlPlan, StepError, Usage
 
@@ -66,6 +68,11 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
             if step in outputs:
                 final = outputs[step]
                 break
+    usage = together(_used_by(x)) if steps else None
+    for entry in x.journal:
+        if entry.usage is not None and WAITED_MARK in entry.usage:
+            usage = with_waited(usage or Usage(), waited_us(x, plan))
+            break
     return ExecutionView(
         id=x.id,
         workflow_id=x.workflow_id,
@@ -83,7 +90,7 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
         steps_total=len(names),
         steps_done=len(outputs),
         steps=step_views(x, plan, is_running) if steps else None,
-        usage=together(_used_by(x)) if steps else None,
+        usage=usage,
         parent=x.parent.id if x.parent is not None else None,
         origin=x.origin,
         starter=x.starter,

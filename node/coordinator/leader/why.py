@@ -16,7 +16,8 @@ from msgspec.structs import replace
 
 from node.coordinator.leader.lanes import Labels
 from node.coordinator.leader.scheduler import Scheduler
-from node.coordinator.leader.standing import Standing
+from node.coordinator.leader.standing import Standing, by_region
+from node.coordinator.leader.why_regions import OR_PREFER, lack_of_region
 from node.coordinator.operations import QueueView, Reason, Status, Why
 from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
@@ -47,6 +48,8 @@ from node.worker.messages import NO_PLACE
 from workflow.durations import format_duration
 from workflow.level2.questions import example_of
 from workflow.messages import StepError
+from workflow.placing import as_written, options_text, where_text
+from workflow.regions import REGION
 
 REASONS_MAX: Final = 200
 """Of one answer: a loop may have 10,000 bodies under way, and people read these."""
@@ -457,9 +460,17 @@ def _of_ready(
             to_change=_command("queues resume", queue),
             detail={"queue": queue, "by": paused.by},
         )
-    found = standing.lack or _no_taker(state, program, attempt, standing)
+    region, of_region = standing.labels.get(REGION), None
+    if not standing.slots_fitting:
+        fitting = _fitting(state.membership.members.values(), queue, tuple(standing.labels.items()))
+        of_region = lack_of_region(state, standing.labels, fitting, writes=program.writes[attempt.segment])
+    found = of_region or standing.lack or _no_taker(state, program, attempt, standing)
     if found is not None:
         code, text, to_change, detail = found
+        if region is not None:
+            detail = {**detail, "region": region}
+            if found is standing.lack and code != "quota":
+                text = f"no node of region {region} is free for it: {text}"
         return reason(
             code, f"{text}; ready since {moment(since)}", since=since, to_change=to_change, detail=detail
         )
@@ -474,14 +485,19 @@ def _of_ready(
         "of_this_priority": standing.waiting_priority,
     }
     slots = f"{_count(standing.slots_fitting, 'slot')} of {_count(standing.workers_fitting, 'worker')}"
+    none_free = ""
+    if region is not None:
+        detail["region"], none_free = region, f"no node of region {region} is free: "
     window = state.limits.write_window
     if attempt.stage == Stage.QUEUED and state.granted.get(queue, 0) >= window:
         text = (
             f"{window} writes of queue {queue} run or may run (write_window), so it is granted leave when a slot is "
             f"free for it; {slots} take them, {ahead} before it"
         )
-        return reason("grant_window", text, since=since, detail=detail)
+        return reason("grant_window", none_free + text, since=since, detail=detail)
     change = "more slots or workers" + ("" if standing.is_owed else ", or a higher priority")
+    if region is not None:
+        change = f"{change.replace('workers', f'workers with --region {region}')}; {OR_PREFER}"
     before = [_count(standing.ahead_granted, "granted write")] if standing.ahead_granted else []
     if by_priority:
         before.append(
@@ -492,7 +508,8 @@ def _of_ready(
         text = f"in queue {queue} behind {', '.join(before)}; {slots} take them"
     else:
         text = f"next in queue {queue} (priority {standing.priority}); {slots} are busy with other steps"
-    return reason("behind" if ahead else "workers_full", text, since=since, to_change=change, detail=detail)
+    code = "behind" if ahead else "workers_full"
+    return reason(code, none_free + text, since=since, to_change=change, detail=detail)
 
 
 def _no_taker(
@@ -502,9 +519,7 @@ def _no_taker(
     if standing.slots_fitting > 0:
         return None
     required = tuple(sorted(standing.labels.items()))
-    asked = f"queue {standing.queue}"
-    if required:
-        asked += " with " + ", ".join(f"{name}={value}" for name, value in required)
+    asked = f"queue {standing.queue}{where_text(standing.labels, ', ')}"
     if standing.without_walls and standing.workers_fitting == 0:
         return _no_walls(standing, asked)
     if standing.without_package and standing.workers_fitting == 0:
@@ -530,7 +545,7 @@ def _no_taker(
             able += 1
     detail: dict[str, object] = {
         "queue": standing.queue,
-        "labels": standing.labels,
+        **as_written(standing.labels),
         "workers_live": standing.workers_fitting,
         "workers_draining": draining,
         "workers_paused": paused,
@@ -544,9 +559,7 @@ def _no_taker(
         )
         queue = shlex.quote(standing.queue)
         change = f"start a worker: thaiyyal-node start --join HOST:PORT --role worker --queues {queue}"
-        if required:
-            change += " --labels " + shlex.quote(",".join(f"{name}={value}" for name, value in required))
-        return "no_worker", text, change, detail
+        return "no_worker", text, change + options_text(standing.labels), detail
     if draining and not paused and not able:
         text = f"every live worker that takes {asked} is draining ({draining}); {down} down"
         return (
@@ -581,7 +594,12 @@ def _no_walls(standing: Standing, asked: str) -> tuple[str, str, str, dict[str, 
     )
     change = "give a node what it lacks and start it again; `thaiyyal-node members` tells which have walls"
     lacking = dict(sorted(standing.without_walls.items())[:100])
-    return "no_walls", text, change, {"queue": standing.queue, "labels": standing.labels, "lacking": lacking}
+    return (
+        "no_walls",
+        text,
+        change,
+        {"queue": standing.queue, **as_written(standing.labels), "lacking": lacking},
+    )
 
 
 def _no_package(standing: Standing, asked: str) -> tuple[str, str, str, dict[str, object]]:
@@ -645,7 +663,8 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
     backlog = scheduler.backlog()
     oldest, handed_out = scheduler.oldest(), scheduler.handed_out()
     unfit: dict[str, int] = {}
-    for lane in scheduler.waiting_reasons():
+    lanes = scheduler.waiting_reasons()
+    for lane in lanes:
         if (lane.labels or lane.needs_walls or lane.package) and not lane.workers_fitting:
             unfit[lane.queue] = unfit.get(lane.queue, 0) + lane.waiting
     names = {*state.paused_queues, *backlog}
@@ -668,6 +687,7 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
                 waiting_since=oldest.get(name),
                 handed_out=handed_out.get(name, 0),
                 unfit=unfit.get(name, 0),
+                by_region=by_region(lanes, name),
             )
         )
     return views

@@ -2,7 +2,8 @@
 
 A label is asked for with `name: value`, and preferred with `prefer:name: value`: of the workers that fit, those with
 most of the preferred labels are taken first, and of these the one with most room. But a task that is known to take less
-than its way to another node stays on the leader's own while little is to be done there.
+than its way to another node stays on the leader's own while little is to be done there. Regions that are
+preferred count before all labels; nearest.py tells what distance counts.
 """
 
 from __future__ import annotations
@@ -16,16 +17,20 @@ from node.coordinator.leader.ahead import Window
 from node.coordinator.leader.lanes import (
     PACKAGE,
     STEADY,
+    UNDRILLED,
     WALLS,
     Labels,
     LaneKey,
 )
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.state import Attempt, AttemptKey
+from node.coordinator.state.state import AttemptKey
 from node.offer import Offer
+from node.sites import site_of
 from node.worker.means import Means
 from node.worker.messages import TaskFrame
 from workflow.messages import Size
+from workflow.policy import labels_max
+from workflow.regions import REGION, regions_max
 from workflow.resources import CPU, MEMORY, PREEMPTIBLE, amounts_of
 
 UNTOLD: Final = "it has not told this leader yet"
@@ -66,9 +71,12 @@ class Worker:
     __slots__ = (
         "busy",
         "capacity",
+        "credits",
         "handed",
         "holding",
         "id",
+        "is_drained",
+        "is_drilled",
         "is_near",
         "labels",
         "left",
@@ -76,6 +84,7 @@ class Worker:
         "offer",
         "packages",
         "queues",
+        "region",
         "reserved",
         "running",
         "since",
@@ -84,6 +93,7 @@ class Worker:
         "stopping",
         "votes",
         "waiting",
+        "way_s",
         "window",
         "work_s",
     )
@@ -100,8 +110,12 @@ class Worker:
         self.id = id
         self.sink = sink
         self.capacity = capacity
+        self.credits = capacity  # what that would be if its region were not drained
         self.queues = queues  # None: all
         self.labels = dict(labels or {})
+        self.region = site_of(self.labels).region
+        self.way_s = 0.0  # from the leader and back; 0: it stands in the leader's region
+        self.is_drained = self.is_drilled = False  # its region
         self.means: Means | None = None
         self.offer: Offer | None = None
         self.packages: Mapping[str, str] = {}
@@ -182,6 +196,8 @@ class Worker:
             return self.packages.get(label[1]) == ""
         if label == STEADY:
             return not self.is_preemptible
+        if label == UNDRILLED:
+            return not self.is_drilled
         return self.has_walls if label == WALLS else self.labels.get(label[0]) == label[1]
 
     def why_lacks(self, pin: str) -> str:
@@ -201,8 +217,14 @@ class Worker:
         return (self.means.why_no_walls if self.means is not None else "") or "its release knows no walls"
 
     def liking(self, preferred: Labels) -> int:
-        """How many of the preferred labels it has."""
-        return sum(self.labels.get(name) == value for name, value in preferred)
+        """How many of the preferred labels it has; a place further ahead among the regions is worth more than all."""
+        liking = 0
+        for name, value in preferred:
+            if name != REGION:
+                liking += self.labels.get(name) == value
+            elif self.region in (regions := value.split(",")[:regions_max]):
+                liking += (regions_max - regions.index(self.region)) * (2 * labels_max + 1)
+        return liking
 
 
 class Candidates:
@@ -224,7 +246,7 @@ class Candidates:
             if worker.is_near and liking == self._heap[0][0] and len(worker.handed) == len(worker.running):
                 self._near = worker
 
-    def best(self, attempt: Attempt, cost_s: float) -> Worker | None:
+    def best(self, ready: Ready, cost_s: float) -> Worker | None:
         """Who gets this one, which is likely to take so long; None when nobody has room."""
         near = self._near
         if (
@@ -232,7 +254,7 @@ class Candidates:
             and near.left
             and cost_s <= SHORT_S
             and near.work_s + cost_s <= NEAR_WORK_S * near.slots
-            and not (attempt.failures or attempt.lost)  # else it may be the node that it fails for
+            and not (ready.attempt.failures or ready.attempt.lost)  # else it may fail for this node
         ):
             return near
         heap = self._heap

@@ -19,6 +19,7 @@ from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.journal import Entry, Kind, operation_of
 from node.coordinator.state.state import Execution, scopes_of
 from node.coordinator.state.usage import together
+from node.coordinator.state.waited import waited_in, waited_us, with_waited
 from workflow.messages import ControlPlan
 
 ENTRIES_APART: Final = 256
@@ -54,7 +55,10 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     numbers = {id: number for number, id in enumerate(plan.step_ids)}
     steps.sort(key=lambda step: (numbers[step.id], step.path))
     used = beginning.view.usage, view_of(replace(x, journal=rest), plan, nobody_runs, steps=True).usage
-    return replace(view, steps=steps, usage=together(filter(None, used)))
+    usage = together(filter(None, used))
+    if waited_in(usage):  # its path goes through both parts
+        usage = with_waited(usage, waited_us(x, plan))
+    return replace(view, steps=steps, usage=usage)
 
 
 def _beginning_of(x: Execution, plan: ControlPlan, count: int) -> _Beginning:

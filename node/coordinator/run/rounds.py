@@ -13,6 +13,7 @@ from node.coordinator.state.journal import Entry, Kind, operation_entry, operati
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Body, Execution, Loop, Scope, parent_scope
 from node.coordinator.state.usage import decode_usage, encode_usage, together
+from node.coordinator.state.waited import waited_in, with_waited
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -39,6 +40,9 @@ def note(t: Transition, x: Execution, program: Program, scope: Scope, entry: Ent
         loop = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
         if loop is not None:
             used = decode_usage(entry.usage)
+            if used.meters and loop.loop is not None:  # rounds that run side by side wait side by side
+                abreast = min(loop.loop.max_concurrency or len(loop.loop.items), len(loop.loop.items))
+                used = with_waited(used, waited_in(used) // max(abreast, 1))
             loop.used = encode_usage(used if loop.used is None else together((decode_usage(loop.used), used)))
 
 

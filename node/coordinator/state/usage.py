@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from node.coordinator.state.tables import Rows, Table
-from workflow.messages import USED_MAX, Occupied, Size, Usage
+from workflow.messages import USED_MAX, WAITED, Occupied, Size, Usage
 from workflow.resources import CPU, GIB, KIND_LABEL, MEMORY, SLOTS
 
 DAY_S: Final = 86_400.0
@@ -92,7 +92,7 @@ def by_day(since: float, until: float) -> list[tuple[int, float]]:
 
 def _add_meters(sums: dict[str, float], meters: Iterable[tuple[str, float]]) -> None:
     for name, amount in meters:
-        kept = name if name in sums or len(sums) < NAMES_MAX else OTHER_METERS
+        kept = name if name in sums or len(sums) < NAMES_MAX or name == WAITED else OTHER_METERS
         sums[kept] = sums.get(kept, 0.0) + amount
 
 
@@ -146,7 +146,7 @@ class UsageTable:
         row.bytes_out += usage.bytes_out
         row.calls += usage.calls
         if usage.meters:
-            _add_meters(row.meters, usage.meters)
+            _add_meters(row.meters, usage.metered)
         self.rows.changed[key] = None
 
     def occupy(self, now: float, tenant: str, workflow_id: str, held: Occupied, limits: UsageLimits) -> None:

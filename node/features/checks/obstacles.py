@@ -12,6 +12,7 @@ from typing import Any, Final
 from node.coordinator.compiler import needs_of
 from node.coordinator.leader.scheduler import labels_of
 from node.coordinator.leader.walled import is_python
+from node.coordinator.leader.why_regions import no_such_region, regions_of
 from node.coordinator.other_code import PythonStep, python_steps
 from node.coordinator.state.connections import HTTP
 from node.coordinator.state.levels import COST_LEVEL
@@ -24,7 +25,10 @@ from workflow.level2.http import address_of
 from workflow.level2.shapes import has_template
 from workflow.level2.types import SHAPES
 from workflow.messages import SegmentPlan
+from workflow.placing import as_written, options_text, where_text
 from workflow.plan import Plan
+from workflow.policy import required_labels
+from workflow.regions import REGION
 from workflow.steps.base import NamedClient, Settings, Step
 from workflow.steps.registry import LEVEL1
 from workflow.steps.url_rules import UrlRefused, check_url, refusal_without_secrets
@@ -56,7 +60,11 @@ class Obstacles:
         self.found: list[Finding] = []
         self.unchecked: list[Finding] = []
         self.warnings: list[Finding] = []
+        self._regions = regions_of(
+            [*(room.labels for room in situation.rooms), *(each.labels for each in situation.takers)]
+        )
         self._check_level()
+        self._check_preferred()
         of_steps = [
             (plan.steps[index].step, takers)
             for segment in plan.segments
@@ -94,7 +102,7 @@ class Obstacles:
         policy = segment.policy
         queue = (policy.queue if policy else None) or "default"
         labels = labels_of(policy.labels)[0] if policy else ()
-        is_plain = queue == "default" and dict(labels) == self._plan.definition.required_labels
+        is_plain = queue == "default" and dict(labels) == required_labels(self._plan.definition.limits.labels)
         if is_plain and (queue, labels) in self._takers:  # said once, of the workflow
             return self._takers[queue, labels]
         steps = [self._plan.steps[index].step for index in segment.steps]
@@ -107,8 +115,7 @@ class Obstacles:
             taker for taker in of_queue if all(taker.labels.get(name) == value for name, value in labels)
         ]
         takers = self._takers[queue, labels] = [taker for taker in fitting if not taker.rests]
-        wanted = ",".join(f"{name}={value}" for name, value in labels)
-        asked = f"the queue {queue}" + (f" with {wanted}" if labels else "")
+        asked, region = f"the queue {queue}{where_text(dict(labels))}", dict(labels).get(REGION)
         if queue in self._situation.paused_queues:
             advice = f"`thaiyyal-node queues resume {shlex.quote(queue)}` lets it go on."
             self.found.append(
@@ -117,16 +124,39 @@ class Obstacles:
         place = path and f"{path}.{'labels' if labels and of_queue else 'queue'}"
         if is_plain and labels:
             place = "policy.labels"
-        if fitting and not takers:
-            text = f"every worker that takes {asked} is paused or draining"
-            self.found.append(Finding(place, text, "workers_paused", "Let one go on, or start another."))
-        elif not takers:
-            options = f"--queues {shlex.quote(queue)}" + (
-                f" --labels {shlex.quote(wanted)}" if labels else ""
+        if region is not None and (region not in self._regions or (len(labels) == 1 and of_queue)):
+            place = (
+                f"{'policy' if is_plain or REGION in self._plan.definition.limits.labels else path}.region"
             )
+        if region is not None and region not in self._regions:
+            self.found += self._of_region(place, region)
+        elif fitting and not takers:
+            text = f"every worker that takes {asked} is paused or draining"
+            advice = "Let one go on, or start another."
+            if region is not None:
+                advice += f" If the region is drained: `thaiyyal-node regions undrain {region}`."
+            self.found.append(Finding(place, text, "workers_paused", advice))
+        elif not takers:
+            options = f"--queues {shlex.quote(queue)}{options_text(dict(labels))}"
             advice = f"Start one with `{options}`{'.' if is_plain else ', or ask for another.'}"
             self.found.append(Finding(place, f"no live worker takes {asked}", "no_worker", advice))
         return takers
+
+    def _of_region(self, place: str, region: str) -> list[Finding]:
+        text, advice = no_such_region(region, self._regions)
+        found = Finding(place, text, "no_region", f"{advice[0].upper()}{advice[1:]}.")
+        return [] if found in self.found else [found]
+
+    def _check_preferred(self) -> None:
+        definition = self._plan.definition
+        asked = {"policy": definition.limits.labels}
+        asked |= {
+            f"nodes[{step.index}].policy": step.policy.labels for step in definition.steps if step.policy
+        }
+        for path, labels in asked.items():
+            for region in as_written(labels).get("prefer", ()):
+                if region not in self._regions:
+                    self.warnings += self._of_region(f"{path}.prefer", region)
 
     def _with_walls(self, segment: SegmentPlan, takers: list[Taker]) -> list[Taker]:
         """Those that have walls, if the segment needs some; it is an obstacle when none has."""

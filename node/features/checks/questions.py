@@ -25,7 +25,7 @@ class Taker(Struct, frozen=True, array_like=True):
     queues: list[str] | None  # None: all
     labels: dict[str, str]
     means: int | None
-    rests: bool = False  # it lives, and is paused or draining
+    rests: bool = False  # it lives, and is paused or draining, or its region is drained
     lacks: dict[str, str] = {}  # packages by their pins, each with the reason
 
 
@@ -68,7 +68,7 @@ class GetSituation(Question[Situation], frozen=True):
                 None if worker.queues is None else sorted(worker.queues),
                 worker.labels,
                 None if worker.means is None else means.index(worker.means),
-                member is not None and (member.draining or member.paused is not None),
+                worker.is_drained or (member is not None and (member.draining or member.paused is not None)),
                 {pin: why for pin in state.packages if (why := worker.why_lacks(pin))},
             )
             own = taker if worker.is_near else own

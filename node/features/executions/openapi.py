@@ -63,6 +63,11 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "When one execution is read without `wait_s`. Absent where it has ended, is paused or "
                 "held, or too few like it are known.",
             },
+            "waited_for_regions_s": {
+                "type": "number",
+                "description": "Seconds that its commits and tasks were on their way to other regions and back, along "
+                "the steps that it has taken longest for. Absent where it has not waited for any.",
+            },
             "deduplicated": {
                 "type": "boolean",
                 "description": "True when the idempotency key had started this execution before.",
@@ -83,6 +88,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "deduplicated",
             "workflow_label",
             "expected_end",
+            "waited_for_regions_s",
             "signal",
         ),
     ),

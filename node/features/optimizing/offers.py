@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.sites import site_of
 from workflow.messages import Size, StepPolicy
 from workflow.policy import required_labels
 
@@ -53,6 +54,8 @@ def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
     chooser, found = Chooser(price_list_of(state).prices), dict[str, NodeOffer]()
     for _, member in sorted(state.membership.members.items()):
         if not member.up or not member.slots or member.draining or member.paused is not None:
+            continue
+        if not state.regions.takes_tasks(site_of(member.labels).region):
             continue
         price = chooser.node(member.labels, int(now // DAY_S))
         offer = NodeOffer(

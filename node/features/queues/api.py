@@ -44,6 +44,7 @@ from node.rights.permissions import Permission
 from node.sites import own_labels, site_of
 from node.worker.scaling import Capacity
 from workflow.messages import Size
+from workflow.placing import as_written
 from workflow.resources import amounts_of
 
 TAG: Final = "executions"
@@ -158,6 +159,7 @@ def _queues_reply(views: list[QueueView]) -> Reply:
             "waiting_since": time_or_null(view.waiting_since),
             "handed_out": view.handed_out,
             "unfit": view.unfit,
+            **({"waiting_by_region": view.by_region} if view.by_region else {}),
         }
         for view in views
     ]
@@ -209,7 +211,8 @@ async def work(call: Call) -> AnyReply:
     call.query()
     found = await call.ask(GetWork())
     needs = [
-        asdict(need) | {"size": _amounts(need.size), "load": round(need.load, 3)} for need in found.needs
+        asdict(need) | {"size": _amounts(need.size), "load": round(need.load, 3)} | as_written(need.labels)
+        for need in found.needs
     ]
     nodes = [
         asdict(room) | {"offer": _amounts(room.offer), "held": _amounts(room.held)} | _where(room.labels)
@@ -240,9 +243,15 @@ def demand_object(view: QueueDemand, slots_per_worker: int) -> dict[str, Any]:
         "slots": view.slots,
         "slots_busy": round(view.slots_busy, 3),
         "slots_voters": view.slots_voters,
+        **({"backlog_by_region": view.by_region} if view.by_region else {}),
     }
 
 
+_BY_REGION = {
+    "type": "object",
+    "additionalProperties": COUNT,
+    "description": "Of those that wait: how many may run in one region only. Absent when there are none.",
+}
 _DEMAND = object_of(
     {
         "workers_desired": {
@@ -258,7 +267,9 @@ _DEMAND = object_of(
         "slots": COUNT,
         "slots_busy": {"type": "number"},
         "slots_voters": COUNT,
-    }
+        "backlog_by_region": _BY_REGION,
+    },
+    optional=("backlog_by_region",),
 )
 
 _AMOUNTS = {
@@ -279,7 +290,9 @@ _NEED = object_of(
             "type": "number",
             "description": "Runners that they would keep busy; with a size: how many that wait should run at once.",
         },
-    }
+        "region": {**TEXT, "description": "Where they require one."},
+    },
+    optional=("region",),
 )
 _ROOM = object_of(
     {
@@ -321,7 +334,9 @@ SCHEMAS: Final[dict[str, Json]] = {
                             "description": "Attempts; begins anew after a long time without work.",
                         },
                         "unfit": {**COUNT, "description": "Those that require labels that no worker has."},
-                    }
+                        "waiting_by_region": _BY_REGION,
+                    },
+                    optional=("waiting_by_region",),
                 ),
             }
         }

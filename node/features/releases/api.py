@@ -23,6 +23,7 @@ from node.features.releases import questions as q
 from node.features.releases.render import SCHEMAS, labels_object
 from node.rights.permissions import Permission
 from thaiyyal.names import LABEL_PATTERN, LABEL_RULE, LIVE
+from workflow.placing import as_written
 
 __all__ = ["SCHEMAS"]  # which is looked for here
 
@@ -90,6 +91,7 @@ class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
     _LABELS,
     problems=_LOOKS,
     thing="Workflow id",
+    is_near=True,
 )
 async def get_labels(call: Call) -> AnyReply:
     """Where the labels of a workflow point, each move with who and why, and its release."""
@@ -226,7 +228,14 @@ async def get_use(call: Call) -> AnyReply:
     versions = [
         {"version": version, "executions": count} for version, count in sorted(use.executions.items())
     ]
-    return Reply(as_json({"versions": versions, "node_labels": list(map(asdict, use.needed))}))
+    return Reply(
+        as_json(
+            {
+                "versions": versions,
+                "node_labels": [asdict(each) | as_written(each.labels) for each in use.needed],
+            }
+        )
+    )
 
 
 @Route(

@@ -196,7 +196,9 @@ SCHEMAS: Final[dict[str, Json]] = {
                             "description": "A label points to one of the versions.",
                         },
                         "nodes": {**COUNT, "description": "That have them, and take work."},
-                    }
+                        "region": {**TEXT, "description": "Where they require one."},
+                    },
+                    optional=("region",),
                 ),
                 "What live executions and new starts need of nodes.",
             ),

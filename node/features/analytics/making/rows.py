@@ -129,8 +129,8 @@ def _add_span(
             usage.bytes_out,
         )
         last.input_hash = usage.input_hash or None
-        if usage.meters:
-            last.meters = dict(usage.meters)
+        if usage.meters and usage.metered:
+            last.meters = dict(usage.metered)
         if usage.occupied:
             _note_occupied(last, usage.occupied, is_loop=span.items is not None)
     own_s = (ended - ready) / 1e6
