@@ -19,6 +19,7 @@ from typing import ClassVar
 import msgspec
 
 from gossip.broadcast import BroadcastQueue
+from gossip.distance import Distance, PlaceOf
 from gossip.effects import (
     Answer,
     Ask,
@@ -91,6 +92,7 @@ class Membership:
 
     __slots__ = (
         "_counters",
+        "_distance",
         "_event_order",
         "_exchange_at",
         "_exchange_digest",
@@ -125,8 +127,9 @@ class Membership:
         settings: Settings,
         rng: random.Random,
         base: Base = EMPTY,
+        place_of: PlaceOf | None = None,
     ) -> None:
-        """`instance` is a random number of this process. Raises MetaTooLarge."""
+        """`instance` is a random number of this process. `place_of`: see `distance.py`. Raises MetaTooLarge."""
         _require_meta(meta, settings)
         self.node_id = node_id
         self.established = False
@@ -138,6 +141,10 @@ class Membership:
             self._table.put(Member(node_id, ALIVE, 0, address, meta, instance, 0))
         self._queue = BroadcastQueue(settings.broadcasts_max)
         self._counters = Counters()
+        self._distance = Distance(settings, place_of, meta)
+        if place_of is not None:
+            for row in base.rows.values():
+                self._distance.describe(row)
         self._prober = Prober(
             node_id=node_id,
             instance=instance,
@@ -146,6 +153,7 @@ class Membership:
             rng=rng,
             counters=self._counters,
             send=self._send,
+            distance=self._distance,
         )
         self._rival = RivalCheck(node_id=node_id, instance=instance, period_s=settings.probe_period_s)
         self._event_order = 0
@@ -200,6 +208,10 @@ class Membership:
     def get(self, node_id: NodeId) -> Member | None:
         return self._table.get(node_id)
 
+    def round_trip_s(self, node_id: NodeId) -> float | None:
+        """To a member that stands elsewhere, once a probe of it was answered."""
+        return self._distance.round_trip_s(node_id)
+
     def members(self, now: float) -> Snapshot:
         """All rows, tombstones included."""
         return self._table.snapshot({node_id: now - since for node_id, since in self._tombstones.items()})
@@ -231,6 +243,7 @@ class Membership:
         prober = self._prober
         first = min(
             prober.probe_at,
+            prober.far.due_at,
             prober.relay_deadline,
             self._gossip_at,
             self._exchange_at,
@@ -264,6 +277,9 @@ class Membership:
         self._prober.end_relays(now, effects)
         if now >= self._prober.probe_at:
             self._probe(now, effects)
+        if now >= self._prober.far.due_at:
+            for accused in self._prober.advance_far(now, effects):
+                self._accuse(now, accused, effects)
         self._end_suspicions(now, effects)
         if now >= self._gossip_at:
             self._gossip(now, effects)
@@ -327,8 +343,22 @@ class Membership:
 
     def doubt(self, now: float, node_id: NodeId) -> list[Effect]:
         """The owner has lost touch with this member: it is the next to be probed."""
-        self._prober.doubt(now, node_id)
-        return []
+        effects: list[Effect] = []
+        self._prober.doubt(now, node_id, effects)
+        return effects
+
+    def greet(self, now: float, node_id: NodeId) -> list[Effect]:
+        """The owner is in touch with this member again. If it stands elsewhere and is held dead or suspect, a cut has
+        ended: it hears that at once, and the two sides need not wait for a call by chance."""
+        effects: list[Effect] = []
+        row = self._table.get(node_id)
+        if row is None or self._distance.place(node_id) is None or not self.established or self._leaving:
+            return effects
+        if row.state is DEAD:
+            self._ask_compare(row.address, effects)
+        elif row.state is SUSPECT:
+            self._send(row.address, (Suspect(ANONYMOUS, node_id, row.incarnation),), effects)
+        return effects
 
     def is_outsider(self, node_id: NodeId) -> bool:
         """Was it shut out? Then a request of its by stream is not to be handled, for it would have an answer."""
@@ -349,8 +379,10 @@ class Membership:
         accused = self._prober.advance(
             now, effects, is_calm=self._gossip_at == NEVER and not self._suspicions
         )
-        if accused is None:
-            return
+        if accused is not None:
+            self._accuse(now, accused, effects)
+
+    def _accuse(self, now: float, accused: Member, effects: list[Effect]) -> None:
         accusation = Suspect(self.node_id, accused.node_id, accused.incarnation)
         if self._hear_suspect(now, accusation, effects):
             self._counters.accusations += 1
@@ -523,6 +555,8 @@ class Membership:
         node_id, state = row.node_id, row.state
         before = UNKNOWN if held is None else held.state
         self._table.put(row)
+        if node_id != self.node_id and (held is None or held.meta != row.meta or not held.address.host):
+            self._distance.describe(row)
         if held is not None and before is SUSPECT and (state, held.incarnation) != (SUSPECT, row.incarnation):
             self._suspicions.pop(node_id, None)
         if state is DEAD or state is LEFT:
@@ -557,6 +591,7 @@ class Membership:
         if node_id != self.node_id:
             self._queue.drop(node_id)
             self._table.forget(node_id)
+            self._distance.forget(node_id)
 
     def _reap_period_s(self) -> float:
         return min(60.0, self._settings.tombstone_s / 8)

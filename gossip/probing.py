@@ -1,18 +1,22 @@
 """One probe per period: direct, then indirect and by stream (SWIM, section 3.1), with nacks and local health
 (Lifeguard, section IV-A). Reads the table, never changes it: what a failed probe means is the core's to say.
+
+A member that stands elsewhere has its turn like any other, and its probe goes on in `far_probes.py`.
 """
 
 from __future__ import annotations
 
+import heapq
 import math
 import random
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from msgspec import Struct
 
 from gossip.awareness import Awareness, failed_probe_delta
+from gossip.distance import Distance
 from gossip.effects import Ask, Effect, StreamOnly
+from gossip.far_probes import FarProbe, FarProbes
 from gossip.messages import (
     ANONYMOUS,
     Ack,
@@ -41,7 +45,17 @@ _SEQ_MASK = 0xFFFFFFFF
 class _Probe:
     """The probe of the current period."""
 
-    __slots__ = ("acked", "asked", "began_at", "ends_at", "nacks", "nacks_wanted", "seq", "target")
+    __slots__ = (
+        "acked",
+        "asked",
+        "began_at",
+        "ends_at",
+        "far_relays",
+        "nacks",
+        "nacks_wanted",
+        "seq",
+        "target",
+    )
 
     def __init__(self, *, target: NodeId, seq: int, began_at: float, ends_at: float) -> None:
         self.target = target
@@ -52,6 +66,7 @@ class _Probe:
         self.asked = False  # the indirect probes are out
         self.nacks = 0
         self.nacks_wanted = 0
+        self.far_relays: Collection[NodeId] = ()
 
 
 class _Relay(Struct, frozen=True, gc=False):
@@ -65,6 +80,7 @@ class Prober:
 
     __slots__ = (
         "_counters",
+        "_distance",
         "_doubted",
         "_instance",
         "_node_id",
@@ -78,6 +94,7 @@ class Prober:
         "_settings",
         "_table",
         "awareness",
+        "far",
         "order",
         "probe_at",
     )
@@ -92,6 +109,7 @@ class Prober:
         rng: random.Random,
         counters: Counters,
         send: SendMessages,
+        distance: Distance,
     ) -> None:
         self._node_id = node_id
         self._instance = instance
@@ -105,7 +123,9 @@ class Prober:
         self._doubted: NodeId | None = None
         self._rests_until = -math.inf
         self._relays: dict[int, _Relay] = {}
-        self._relay_deadlines: deque[tuple[float, int]] = deque()
+        self._relay_deadlines: list[tuple[float, int]] = []  # a heap
+        self._distance = distance
+        self.far = FarProbes(settings, distance, self._ask_others)
         self.awareness = Awareness(settings.awareness_max)
         self.order = ProbeOrder(table, rng)
         self.probe_at = math.inf
@@ -134,16 +154,22 @@ class Prober:
 
     def stop(self) -> None:
         self._probe, self.probe_at = None, math.inf
+        self.far.stop()
 
     def forgive(self, by_s: float) -> None:
         """We slept for `by_s`: the probe gets that time added, and we trust ourselves less."""
         self.awareness.apply(1)
+        self.far.forgive(by_s)
         if self._probe is not None:
             self._probe.ends_at += by_s
             self.probe_at += by_s
 
-    def doubt(self, now: float, node_id: NodeId) -> None:
-        """It is the next one, without a rest before."""
+    def doubt(self, now: float, node_id: NodeId, effects: list[Effect]) -> None:
+        """It is the next one, without a rest before. A far one is probed at once, and takes nobody's turn."""
+        if self._distance.place(node_id) is not None:
+            if self.probe_at < math.inf and self._is_live_other(node_id):
+                self._begin_far(now, node_id, effects)
+            return
         self._doubted = node_id
         self.stir(now)
 
@@ -161,7 +187,7 @@ class Prober:
             if now < probe.ends_at:
                 self.probe_at = probe.ends_at
                 if not probe.acked and not probe.asked:
-                    self._ask_others(probe, effects)
+                    self._ask_for_near(probe, effects)
                 return None
             accused = self._end(probe)
         settings = self._settings
@@ -187,37 +213,77 @@ class Prober:
         if target is None:
             self._probe, self.probe_at = None, max(ends_at, self._rests_until)
             return
+        self._probe = _Probe(target=target, seq=self.next_seq(), began_at=now, ends_at=ends_at)
+        if self._distance.place(target) is None:
+            self.probe_at = now + self._settings.probe_timeout_s
+            self._ping(target, self._probe.seq, effects, accused)
+            return
+        self._probe.acked = True  # the period waits for nothing
+        self.probe_at = max(ends_at, self._rests_until)
+        self._begin_far(now, target, effects)
+
+    def _begin_far(self, now: float, target: NodeId, effects: list[Effect]) -> None:
+        if target not in self.far:
+            seq = self.next_seq()
+            self.far.begin(now, target, seq, self.next_seq())
+            self._ping(target, seq, effects, None)
+
+    def advance_far(self, now: float, effects: list[Effect]) -> list[Member]:
+        """`far.due_at` is reached. The members whose probes have failed."""
+        rows = [self._table.get(node_id) for node_id in self.far.advance(now, effects)]
+        accused = [row for row in rows if row is not None and is_live(row)]
+        self._counters.probes_failed += len(accused)
+        return accused
+
+    def _ping(self, target: NodeId, seq: int, effects: list[Effect], accused: Member | None) -> None:
         row = self._table.get(target)
         assert row is not None
         self._counters.probes += 1
-        self._probe = _Probe(target=target, seq=self.next_seq(), began_at=now, ends_at=ends_at)
-        self.probe_at = now + self._settings.probe_timeout_s
-        ping = Ping(self._probe.seq, self._node_id, self._instance, target)
+        ping = Ping(seq, self._node_id, self._instance, target)
         if row.state is State.SUSPECT or row is accused:
             # The accused hears of it from us at once (Lifeguard, section IV-C: buddy system).
             self._send(row.address, (ping, Suspect(ANONYMOUS, target, row.incarnation)), effects)
         else:
             self._send(row.address, (ping,), effects)
 
-    def _ask_others(self, probe: _Probe, effects: list[Effect]) -> None:
+    def _ask_for_near(self, probe: _Probe, effects: list[Effect]) -> None:
+        """The nack of a far relay cannot be in time, so nobody misses it."""
         probe.asked = True
-        target = self._table.get(probe.target)
+        relays = self._ask_others(probe.target, probe.seq, effects)
+        probe.far_relays = {relay for relay in relays if self._distance.place(relay) is not None}
+        probe.nacks_wanted = len(relays) - len(probe.far_relays)
+
+    def _ask_others(self, node_id: NodeId, seq: int, effects: list[Effect]) -> list[NodeId]:
+        target = self._table.get(node_id)
         if target is None or not is_live(target):
-            return
-        relays = self._table.pick(
-            self._rng,
-            self._settings.indirect_probes,
-            lambda node_id: node_id != probe.target and self._is_live_other(node_id),
-        )
-        probe.nacks_wanted = len(relays)
-        request = PingReq(probe.seq, self._node_id, probe.target, target.address)
+            return []
+        relays = self._relays_for(node_id)
+        request = PingReq(seq, self._node_id, node_id, target.address)
         for relay in relays:
             row = self._table.get(relay)
             assert row is not None
             self._send(row.address, (request,), effects)
         if self._settings.stream_probe:
-            ping = StreamPing(probe.seq, self._node_id, self._instance, probe.target)
-            effects.append(Ask(target.address, ping))
+            effects.append(Ask(target.address, StreamPing(seq, self._node_id, self._instance, node_id)))
+        return relays
+
+    def _relays_for(self, target: NodeId) -> list[NodeId]:
+        """For a near member the near ones first, who answer in time. For a far one first one in a third place: the way
+        from there may be whole."""
+        count, place = self._settings.indirect_probes, self._distance.place
+        first: list[NodeId] = []
+
+        def may_relay(node_id: NodeId) -> bool:
+            return node_id != target and node_id not in first and self._is_live_other(node_id)
+
+        if place(target) is not None:
+            ends = (None, place(target))
+            first = self._table.pick(
+                self._rng, min(1, count), lambda id: place(id) not in ends and may_relay(id)
+            )
+        elif self._distance.is_spread:
+            first = self._table.pick(self._rng, count, lambda id: place(id) is None and may_relay(id))
+        return first + self._table.pick(self._rng, count - len(first), may_relay)
 
     def _end(self, probe: _Probe) -> Member | None:
         self._probe = None
@@ -225,8 +291,10 @@ class Prober:
         if probe.acked or row is None or not is_live(row):
             return None
         self._counters.probes_failed += 1
-        delta = failed_probe_delta(nacks_wanted=probe.nacks_wanted, nacks_received=probe.nacks)
-        self.awareness.apply(delta)
+        if probe.nacks_wanted or not probe.far_relays:
+            self.awareness.apply(
+                failed_probe_delta(nacks_wanted=probe.nacks_wanted, nacks_received=probe.nacks)
+            )
         return row
 
     def on_ack(self, now: float, m: Ack, effects: list[Effect]) -> bool:
@@ -234,6 +302,9 @@ class Prober:
         probe = self._probe
         if probe is not None and m.seq == probe.seq and m.source == probe.target:
             self._succeed(probe, now)
+            return True
+        if (far := self.far.of(m.seq, m.source)) is not None:
+            self._succeed_far(far, m.seq, now)
             return True
         relay = self._relays.get(m.seq)
         if relay is None or relay.target != m.source:
@@ -245,16 +316,21 @@ class Prober:
     def on_stream_ack(self, now: float, m: StreamAck, effects: list[Effect]) -> bool:
         """Whether the answer was to a probe of ours."""
         probe = self._probe
-        if probe is None or m.seq != probe.seq or m.source != probe.target:
+        if probe is not None and m.seq == probe.seq and m.source == probe.target:
+            is_first = self._succeed(probe, now)
+        elif (far := self.far.of(m.seq, m.source)) is not None:
+            # Between regions one datagram is lost now and then: only who never answered one is told of.
+            is_first = self._succeed_far(far, m.seq, now) and self._distance.round_trip_s(m.source) is None
+        else:
             return False
-        row = self._table.get(probe.target)
-        if self._succeed(probe, now) and row is not None:
+        row = self._table.get(m.source)
+        if is_first and row is not None:
             self._counters.stream_only += 1
             effects.append(StreamOnly(row))
         return True
 
     def on_nack(self, m: Nack) -> None:
-        if self._probe is not None and m.seq == self._probe.seq:
+        if self._probe is not None and m.seq == self._probe.seq and m.source not in self._probe.far_relays:
             self._probe.nacks += 1
 
     def relay(self, now: float, m: PingReq, asker: Address, effects: list[Effect]) -> None:
@@ -264,13 +340,14 @@ class Prober:
             return
         seq = self.next_seq()
         self._relays[seq] = _Relay(asker, m.seq, m.target)
-        self._relay_deadlines.append((now + self._settings.probe_timeout_s, seq))
+        nack_at = now + self._settings.probe_timeout_s + self._distance.way_s(m.target)
+        heapq.heappush(self._relay_deadlines, (nack_at, seq))
         self._send(m.address, (Ping(seq, self._node_id, self._instance, m.target),), effects)
 
     def end_relays(self, now: float, effects: list[Effect]) -> None:
         """Send the nacks that are due."""
         while self._relay_deadlines and self._relay_deadlines[0][0] <= now:
-            relay = self._relays.pop(self._relay_deadlines.popleft()[1], None)
+            relay = self._relays.pop(heapq.heappop(self._relay_deadlines)[1], None)
             if relay is not None:
                 self._send(relay.asker, (Nack(relay.asker_seq, self._node_id),), effects)
 
@@ -282,6 +359,14 @@ class Prober:
         self._counters.probe_seconds += now - probe.began_at
         self.awareness.apply(-1)
         self.probe_at = max(probe.ends_at, self._rests_until)
+        return True
+
+    def _succeed_far(self, probe: FarProbe, seq: int, now: float) -> bool:
+        if not self.far.answered(now, probe, seq):
+            return False
+        self._counters.probes_answered += 1
+        self._counters.probe_seconds += now - probe.began_at
+        self.awareness.apply(-1)
         return True
 
     def _is_live_other(self, node_id: NodeId) -> bool:

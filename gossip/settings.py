@@ -38,6 +38,12 @@ class Settings:
     stall_s: float = 0.2
     """A tick this late means that we slept, not the others: all deadlines move by the delay."""
 
+    # Members that stand elsewhere (`distance.py`): their probes wait longer by the way there and back.
+    way_unknown_s: float = 0.4
+    """Taken for the way to a place from which no probe was answered yet: around the earth."""
+    way_s_max: float = 3.0
+    """No probe waits longer for the way, whatever was measured; a later answer is not measured."""
+
     # Suspicion. With 5 x 0.5 s a killed member of 5 is dead within 3 to 5 s, one of 100 within 10 s.
     suspicion_mult: int = 5
     """Times log10(members) and the probe period: how long a suspect may defend itself. memberlist has 4."""

@@ -15,7 +15,7 @@ import random
 import secrets
 import socket
 from collections import Counter
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Literal, Self
 
@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from gossip import codec
 from gossip.core import Membership
+from gossip.distance import PlaceOf
 from gossip.effects import (
     Answer,
     Ask,
@@ -46,6 +47,7 @@ from gossip.messages import (
     InSync,
     Member,
     NodeId,
+    State,
     StreamAck,
     StreamPing,
     Taken,
@@ -64,6 +66,7 @@ log = logging.getLogger("gossip")
 Phase = Literal["starting", "searching", "member", "leaving", "closed"]
 _STREAM_TIMEOUT_S = 5.0
 _BIND_TRIES = 16
+_CALLED_AFTER_SILENCE = 3
 _RECEIVE_BUFFER_BYTES = 1 << 20  # a burst from a few hundred members while the loop is busy
 
 
@@ -119,9 +122,10 @@ class Gossip:
         on_event: Callable[[MemberEvent], None] | None = None,
         resolve: Resolve = resolve_by_dns,
         rng: random.Random | None = None,
+        place_of: PlaceOf | None = None,
     ) -> None:
         """`advertise_host` is what others use to reach us, a numeric address; needed when `bind` is a
-        wildcard. Raises SettingsInvalid."""
+        wildcard. `place_of`: for members that stand far apart, see `distance.py`. Raises SettingsInvalid."""
         host = advertise_host or bind.host
         try:
             if ipaddress.ip_address(host).is_unspecified:
@@ -142,6 +146,7 @@ class Gossip:
         self._streams: Streams = streams or TcpStreams()
         self._on_event = on_event
         self._resolve = resolve
+        self._place_of = place_of
         self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - whom to tell
         self._seal = Seal(keyring, cluster_id, session=os.urandom(SESSION_BYTES))
         self._core: Membership | None = None
@@ -153,6 +158,7 @@ class Gossip:
         self._failure: asyncio.Future[None] | None = None
         self._outsiders: set[NodeId] = set()
         self._stream_only: set[NodeId] = set()  # whose datagrams do not come, as the log says already
+        self._among: set[Address] | None = None  # while it is silent: the only ones that it has to do with
         self._joined = asyncio.Event()
         self._spread = asyncio.Event()
         self._phase: Phase = "starting"
@@ -251,6 +257,26 @@ class Gossip:
         if self._core is not None and self._phase != "closed":
             self._feed(self._core.doubt(asyncio.get_running_loop().time(), NodeId(node_id)))
 
+    def greet(self, node_id: str) -> None:
+        """The owner is in touch with this member again; see `Membership.greet`."""
+        if self._core is not None and self._phase != "closed":
+            self._feed(self._core.greet(asyncio.get_running_loop().time(), NodeId(node_id)))
+
+    def round_trip_s(self, node_id: str) -> float | None:
+        """See `Membership.round_trip_s`."""
+        return None if self._core is None else self._core.round_trip_s(NodeId(node_id))
+
+    def keep_among(self, node_ids: Collection[str] | None) -> None:
+        """Drop all that comes from others than these members, or would go to them. None: no longer; then some of those
+        are called at once, as each side takes the other for dead."""
+        rows, before = self.members(), self._among
+        self._among = None if node_ids is None else {row.address for row in rows if row.node_id in node_ids}
+        if self._among is None and before is not None and self._phase != "closed":
+            apart = [row for row in rows if row.address.host and row.address not in before]
+            apart = [row for row in apart if row.state is not State.LEFT and row.node_id != self._node_id]
+            for row in self._rng.sample(apart, min(len(apart), _CALLED_AFTER_SILENCE)):
+                self._feed([Ask(row.address, self._running().open_exchange())])
+
     def status(self) -> Status:
         core = self._core
         return Status(
@@ -294,6 +320,7 @@ class Gossip:
             instance=secrets.randbits(63),
             settings=self._settings,
             rng=self._rng,
+            place_of=self._place_of,
         )
         for node_id in self._outsiders:
             self._core.exclude(loop.time(), node_id)
@@ -312,6 +339,8 @@ class Gossip:
 
     def on_datagram(self, packet: bytes, source: Address) -> None:
         """A datagram came. Whatever it holds, nothing is raised: a fault of ours ends the member instead."""
+        if self._among is not None and source not in self._among:
+            return
         self._received += 1
         self._received_bytes += len(packet)
         try:
@@ -344,6 +373,8 @@ class Gossip:
             return None
         request = self._open_stream(packet)
         if request is None:
+            return None
+        if self._among is not None and getattr(self.get(request.source), "address", None) not in self._among:
             return None
         if not _is_request(request):
             self._dropped["malformed"] += 1
@@ -401,6 +432,8 @@ class Gossip:
         self._arm()
 
     def _send(self, effect: Send) -> None:
+        if self._among is not None and effect.address not in self._among:
+            return
         transport = self._transports.get(":" in effect.address.host)
         packet = self._seal.seal(encode_datagram(effect.messages))
         self._sent += 1
@@ -491,6 +524,8 @@ class Gossip:
         core, loop = self._running(), asyncio.get_running_loop()
         response: Request | Response | None = None
         try:
+            if self._among is not None and address not in self._among:
+                raise StreamFailed("this member is silent")
             async with asyncio.timeout(_STREAM_TIMEOUT_S):
                 packet = await self._streams.ask(address, self._seal.seal(codec.encode(request)))
         except (StreamFailed, TimeoutError) as error:
