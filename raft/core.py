@@ -7,7 +7,8 @@ draws a random number of its own: time and a `random.Random` are arguments. Equa
 equal output.
 
 Here is what comes in and goes out, and what all parts need. The protocol is in functions by idea, which `Core` binds as
-its methods, so that a test can break any of them: `elections.py`, `leading.py`, `following.py`, `reads.py`.
+its methods, so that a test can break any of them: `elections.py`, `leading.py`, `following.py`, `reads.py`;
+`far.py` has what is other at a distance.
 
 The rules that keep acknowledged entries, and where they are:
 - a message that shows a term or grants a vote leaves only when both are on disk: `_send`, `synced`;
@@ -28,7 +29,7 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Any
 
-from raft import elections, following, leading, reads
+from raft import elections, far, following, leading, reads
 from raft.effects import (
     ConfigChanged,
     Effect,
@@ -99,6 +100,8 @@ class Core:
         self.snapshot = snapshot
         self.role = Role.FOLLOWER
         self.leader_id: str | None = None
+        self.round_trip_s = 0.0
+        """To the furthest member, as the owner has measured it; 0.0 while all stand in one place."""
         self._settings = settings
         self._rng = rng
 
@@ -124,6 +127,9 @@ class Core:
         self._campaign_at = -inf
         self._votes: set[str] = set()
         self._refusals: set[str] = set()
+        self._given_way: dict[str, tuple[int, float]] = {}
+        self._way_until = -inf
+        self._behind: dict[str, tuple[int, float]] = {}
         self._installing: SnapshotMeta | None = None
 
         self.progress: dict[str, Progress] = {}
@@ -140,6 +146,10 @@ class Core:
         self._round = 0
         self._round_reads: list[tuple[str | None, int]] = []
         self._round_index = 0
+        self._earlier_rounds: deque[tuple[int, int, list[tuple[str | None, int]]]] = deque()
+        """(round, commit index at its start, reads), of those that a newer one has not waited for."""
+        self._round_began_at = -inf
+        self._round_at = inf
         self._waiting_reads: list[tuple[str | None, int]] = []
         self._forwarded: dict[int, int] = {}
         self._request_id = rng.getrandbits(48)
@@ -195,7 +205,7 @@ class Core:
     def next_deadline(self) -> float:
         """When `tick` is next worth calling; inf for never."""
         if self.role is Role.LEADER:
-            return min(self._heartbeat_at, self._commit_notice_at, self._transfer_deadline)
+            return min(self._heartbeat_at, self._commit_notice_at, self._transfer_deadline, self._round_at)
         return self._election_deadline if self._may_campaign() else inf
 
     # -- events ------------------------------------------------------------------------------------
@@ -250,6 +260,12 @@ class Core:
         self.stir()
         if peer == self.leader_id and self.role is Role.FOLLOWER:
             self._leader_contact = -inf
+            self._given_way, self._behind = {}, {}
+            if self._settings.is_reluctant:
+                self._election_deadline = min(
+                    self._election_deadline, now + self._settings.election_timeout_max_s
+                )
+                return
             self._link_tries = _LINK_TRIES
             self._election_deadline = min(
                 self._election_deadline, now + self._rng.random() * self._settings.link_closed_timeout_s
@@ -329,7 +345,7 @@ class Core:
             raise MembershipRefused(f"{target} is not another voter, so it cannot lead")
         self.stir()
         self.transfer_target = target
-        self._transfer_deadline = now + self._settings.transfer_timeout_s
+        self._transfer_deadline = now + self._settings.transfer_timeout_s + 2 * self.round_trip_s
         self._transfer_sent = False
         return target
 
@@ -458,6 +474,9 @@ class Core:
         else:
             assert not self.progress
 
+    # far.py
+    bytes_come = far.bytes_come
+
     # elections.py
     _hears_leader = elections.hears_leader
     _reset_election_timer = elections.reset_election_timer
@@ -498,6 +517,7 @@ class Core:
 
     # reads.py
     _refuse_forwarded = reads.refuse_forwarded
+    _overlap_rounds = reads.overlap_rounds
     _serve_reads = reads.serve_reads
     _round_confirmed = reads.round_confirmed
     _finish_reads = reads.finish_reads

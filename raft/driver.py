@@ -347,8 +347,9 @@ class Raft:
         if self._reads_count >= self._settings.reads_max:
             raise self._overloaded("reads_max", self._settings.reads_max)
         self._reads_count += 1
+        timeout_s = self._settings.read_timeout_s + 4 * self._core.round_trip_s
         try:
-            async with asyncio.timeout(self._settings.read_timeout_s):
+            async with asyncio.timeout(timeout_s):
                 while True:
                     future: asyncio.Future[int | None] = self._loop.create_future()
                     self._readers.new.append(future)
@@ -359,7 +360,7 @@ class Raft:
                     await self._wait_leader_change()
         except TimeoutError:
             raise Unavailable(
-                f"no leader confirmed the read within {self._settings.read_timeout_s} s "
+                f"no leader confirmed the read within {timeout_s:.3} s "
                 f"(term {self._core.term}, leader {self._core.leader_id}); try again, or read stale data"
             ) from None
         finally:
@@ -375,6 +376,10 @@ class Raft:
         self._core.stir()
         if self._core.rests:
             self._schedule_pump()
+
+    def set_round_trip(self, round_trip_s: float) -> None:
+        """To the furthest member, if members stand far apart; else 0.0. See `far.py`."""
+        self._core.round_trip_s = min(round_trip_s, self._settings.round_trip_s_max)
 
     async def snapshot(self) -> int:
         """Store a snapshot of the applied state now and drop the log below it. Returns its index."""
@@ -445,9 +450,8 @@ class Raft:
         chosen = self._core.transfer(self._loop.time(), target)
         term = self._core.term
         self._schedule_pump()
-        deadline = (
-            self._loop.time() + self._settings.transfer_timeout_s + self._settings.election_timeout_max_s
-        )
+        patience_s = self._settings.transfer_timeout_s + self._settings.election_timeout_max_s
+        deadline = self._loop.time() + patience_s + 3 * self._core.round_trip_s
         while self._loop.time() < deadline:
             self._raise_if_stopped()
             core = self._core
@@ -477,6 +481,8 @@ class Raft:
         now = self._loop.time()
         core = self._core
         try:
+            if not messages and not unknown:
+                core.bytes_come(now, sender)
             for message in messages:
                 if type(message) is Append and message.entries and not self._has_room_for(message):
                     continue  # as if lost; the leader asks again, and there may be space by then

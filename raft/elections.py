@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from raft import far
 from raft.effects import (
     ReadRefused,
     Role,
@@ -43,6 +44,8 @@ def reset_election_timer(core: Core, now: float, *, rests: bool = False) -> None
     core._election_deadline = (
         now + least + core._rng.random() * (core._settings.election_timeout_max_s - least)
     )
+    if core._settings.is_reluctant:
+        core._election_deadline += core._settings.election_timeout_max_s
 
 
 def may_campaign(core: Core) -> bool:
@@ -87,10 +90,15 @@ def become_follower(core: Core, now: float, term: int, leader_id: str | None) ->
 
 def stop_leading(core: Core) -> None:
     """What only a leader has is gone, and who waits for it is told."""
-    contexts = [context for peer, context in core._round_reads + core._waiting_reads if peer is None]
+    earlier = [read for _, _, reads in core._earlier_rounds for read in reads]
+    core._earlier_rounds.clear()
+    contexts = [
+        context for peer, context in earlier + core._round_reads + core._waiting_reads if peer is None
+    ]
     if contexts:
         core._effects.append(ReadRefused(tuple(contexts)))
     core._round_reads = []
+    core._round_at = inf
     core._waiting_reads = []
     core.progress = {}
     core._uncommitted.clear()
@@ -111,6 +119,8 @@ def campaign_pre(core: Core, now: float) -> None:
     if core._link_tries:
         core._link_tries -= 1
         core._election_deadline = now + (0.5 + core._rng.random()) * core._settings.link_closed_timeout_s
+    else:
+        far.wait_for_answers(core, now)
     if was != (core.role, core.leader_id):
         core._effects.append(RoleChanged(core.role, core.term, None))
     if core._has_votes():
@@ -134,6 +144,7 @@ def campaign(core: Core, now: float, *, transfer: bool) -> None:
     core._votes = set()
     core._refusals = set()
     core._reset_election_timer(now)
+    far.wait_for_answers(core, now)
     core._campaign_at = now
     core._effects.append(RoleChanged(core.role, core.term, None))
     request = VoteRequest(core.term, core.log.last_index, core.log.last_term, transfer)
@@ -154,6 +165,13 @@ def on_pre_vote_request(core: Core, now: float, sender: str, message: PreVoteReq
         and not core._hears_leader(now)
     )
     core._send(sender, PreVoteReply(message.term if granted else core.term, granted))
+    if core.round_trip_s or core._settings.is_reluctant:
+        if granted:
+            far.give_way(core, now, sender, message)
+        elif not core._hears_leader(now) and not core.log.is_up_to_date(
+            message.last_index, message.last_term
+        ):
+            far.stand_instead(core, now, sender)
 
 
 def on_pre_vote_reply(core: Core, now: float, sender: str, message: PreVoteReply) -> None:
@@ -161,7 +179,7 @@ def on_pre_vote_reply(core: Core, now: float, sender: str, message: PreVoteReply
         if message.term > core.term:
             core._become_follower(now, message.term, None)
         return
-    if core.role is Role.PRECANDIDATE and message.term == core.term + 1:
+    if core.role is Role.PRECANDIDATE and message.term == core.term + 1 and core.node_id in core._votes:
         core._votes.add(sender)
         if core._has_votes():
             core._campaign(now, transfer=False)
@@ -179,6 +197,7 @@ def on_vote_request(core: Core, now: float, sender: str, message: VoteRequest) -
             core._set_term_vote(core.term, sender)
         core._become_follower(now, core.term, None)
         core._reset_election_timer(now)
+        far.wait_for_answers(core, now)
     core._send(sender, VoteReply(core.term, granted))
 
 
@@ -203,6 +222,7 @@ def count_vote(core: Core, now: float, voter: str) -> None:
             patience_s = max(core._settings.link_closed_timeout_s, patience_s)
         if core._link_tries or now + 2 * patience_s > core._election_deadline:
             core._election_deadline = now + (1.0 + core._rng.random()) * patience_s
+            far.wait_for_answers(core, now)
     core._votes.add(voter)
     if core._has_votes():
         core._become_leader(now)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import floor, inf
 from typing import TYPE_CHECKING
 
+from raft import far
 from raft.effects import (
     ConfigChanged,
     ReadSnapshot,
@@ -86,6 +87,8 @@ def lead(core: Core, now: float) -> None:
         core._advance_commit(now)
         if core.role is not Role.LEADER:
             return
+    if core.round_trip_s or core._earlier_rounds:
+        core._overlap_rounds(now)
     if core._waiting_reads or core._round_reads:
         core._serve_reads()
     for peer, progress in core.progress.items():
@@ -153,6 +156,8 @@ def tick_leader(core: Core, now: float) -> None:
     if now >= core._transfer_deadline:
         core.transfer_target = None
         core._transfer_deadline = inf
+    if now >= core._round_at:
+        core._round_at = inf  # `lead` follows
     if now >= core._commit_notice_at:
         core._notice_commit()
     if now < core._heartbeat_at:
@@ -312,7 +317,7 @@ def start_snapshot(core: Core, now: float, peer: str, progress: Progress) -> Non
 def ask_snapshot_offset(core: Core, now: float, peer: str, progress: Progress) -> None:
     assert progress.snapshot is not None
     progress.snapshot_synced = False
-    progress.snapshot_retry_at = now + core._settings.snapshot_retry_s
+    progress.snapshot_retry_at = now + far.snapshot_retry_s(core)
     offset = progress.snapshot_held
     core._send(peer, SnapshotChunk(core.term, progress.snapshot, offset, b"", 0, core._round))
 
@@ -335,8 +340,8 @@ def on_snapshot_reply(core: Core, now: float, sender: str, message: SnapshotRepl
         return
     progress.snapshot_held = message.offset
     progress.snapshot_next = max(progress.snapshot_next, message.offset)
-    progress.snapshot_retry_at = now + settings.snapshot_retry_s
-    window = settings.snapshot_window_chunks * settings.snapshot_chunk_bytes
+    progress.snapshot_retry_at = now + far.snapshot_retry_s(core)
+    window = far.snapshot_window_bytes(core)
     while progress.snapshot_next < min(meta.size, progress.snapshot_held + window):
         size = min(settings.snapshot_chunk_bytes, meta.size - progress.snapshot_next)
         core._effects.append(ReadSnapshot(sender, meta, progress.snapshot_next, size))

@@ -197,6 +197,10 @@ def encode_frame(messages: Sequence[Message]) -> bytes:
     return _encoder.encode(messages)
 
 
+BYTES_COME = encode_frame([])
+"""What a transport may deliver for each piece of a long frame: its sender lives."""
+
+
 def decode_known(frame: bytes) -> tuple[list[Message], int]:
     """The messages of a frame, and how many of unknown kinds were skipped. Raises ValueError for
     what is not a frame of this protocol."""

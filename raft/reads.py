@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 from raft.effects import (
@@ -24,6 +25,28 @@ def refuse_forwarded(core: Core) -> None:
     if core._forwarded:
         core._effects.append(ReadRefused(tuple(core._forwarded.values())))
         core._forwarded = {}
+
+
+def overlap_rounds(core: Core, now: float) -> None:
+    """Far apart, a read does not wait for the round before its own, which would double its time: that one is put aside,
+    and ends by itself. Rounds are spread over the round trip, or a crowd would use up all of them at once."""
+    core._round_at = inf
+    earlier, rounds_max = core._earlier_rounds, core._settings.read_rounds_max
+    while earlier and _is_confirmed(core, earlier[0][0]):
+        _, index, reads = earlier.popleft()
+        core._finish_reads(reads, index)
+    if not core._waiting_reads or core.applied_index < core.term_start:
+        return
+    if core._round_reads and not core._round_confirmed():
+        due_at = core._round_began_at + core.round_trip_s / rounds_max
+        if len(earlier) >= rounds_max:
+            return
+        if now < due_at:
+            core._round_at = due_at
+            return
+        earlier.append((core._round, core._round_index, core._round_reads))
+        core._round_reads = []
+    core._round_began_at = now
 
 
 def serve_reads(core: Core) -> None:
@@ -49,6 +72,11 @@ def serve_reads(core: Core) -> None:
 
 def round_confirmed(core: Core) -> bool:
     agreeing = [peer for peer, progress in core.progress.items() if progress.acked_round >= core._round]
+    return has_quorum([*agreeing, core.node_id], core.log.config.voters)
+
+
+def _is_confirmed(core: Core, earlier_round: int) -> bool:
+    agreeing = [peer for peer, progress in core.progress.items() if progress.acked_round >= earlier_round]
     return has_quorum([*agreeing, core.node_id], core.log.config.voters)
 
 

@@ -51,6 +51,10 @@ class Settings:
     """The same in number: each is a future that somebody awaits."""
     reads_max: int = 65536
     """Reads waiting for their round; more is refused (`Overloaded`)."""
+    read_rounds_max: int = 32
+    """Rounds of reads under way at once, when members stand far apart: one waits a 32nd of a round trip for its own."""
+    round_trip_s_max: float = 1.0
+    """What the owner says of the distance counts up to this: beyond it no leader keeps its majority anyway."""
     tail_bytes_max: int = 16 * 1024 * 1024
     """Applied entries kept in memory for followers a little behind; older ones are read from the journal."""
 
