@@ -34,6 +34,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "task.GiveUp": _VOTER,
     "task.OutcomesTaken": _VOTER,
     "task.HeartbeatTaken": _VOTER,
+    "task.HeartbeatTakenFar": _VOTER,
     "call.triggers.hold": _VOTER,
     "call.triggers.peek": _VOTER,
     # of whoever runs tasks
@@ -91,6 +92,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.payloads.look": _ANY,
     "call.payloads.put": _ANY,
     "call.payloads.get": _ANY,
+    "call.payloads.relay": _ANY,
     "call.logs.put": _ANY,
     "call.logs.gather": _ANY,
     "call.names.sign": _ANY,

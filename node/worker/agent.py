@@ -8,7 +8,7 @@ On every node, with or without runners. It follows the highest term that it has 
 The lease: a heartbeat leaves every `heartbeat_s` and is answered only after a majority of the voters confirmed the
 leader. When the last one that was answered is `lease_s` old, counted from when it was *sent*, another leader may soon
 give this node up for lost: running writes are stopped, and reported as lost to whoever leads next. Pure and read steps
-go on.
+go on. In a cluster over regions the leader's answer makes the lease longer (node/coordinator/leader/leases.py).
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from node.worker.session import (
     GiveUp,
     Heartbeat,
     HeartbeatTaken,
+    HeartbeatTakenFar,
     Lead,
     Outcomes,
     OutcomesTaken,
@@ -56,6 +57,8 @@ log = logging.getLogger("thaiyyal.worker")
 _encode: Final = msgspec.msgpack.Encoder().encode
 _OVERHEAD: Final = 200  # bytes of an outcome beside its result
 OUTCOMES_PER_FRAME_MAX: Final = 4096
+longer_s_max: Final = 10.0
+"""By which a leader may lengthen a lease; more counts as nothing."""
 _IN_TIME_S: Final = 0.01  # a heartbeat leaves a little before or after its beat
 
 
@@ -171,6 +174,7 @@ class WorkerAgent:
             rng.getrandbits(48) << 12
         )  # a receipt for an earlier session's batch must fit none of ours
         self._answered = float("-inf")  # when the newest heartbeat that was answered was sent
+        self._lease_s = self._settings.lease_s  # as that answer has granted it
         self._had_grace = False
         self._rests = False  # by the last answer
         self._lease: asyncio.TimerHandle | None = None
@@ -490,10 +494,12 @@ class WorkerAgent:
             self._on_vault_meanwhile(message.vault)
         if message.epoch != self._epoch or message.echo <= self._answered:
             return
-        self._answered = message.echo
+        self._answered, self._lease_s = message.echo, self._settings.lease_s
+        if type(message) is HeartbeatTakenFar and 0 < message.longer_s <= longer_s_max:
+            self._lease_s += message.longer_s
         if message.rests:
             self._rest()
-        left = message.echo + self._settings.lease_s - self._clock()
+        left = message.echo + self._lease_s - self._clock()
         if left > 0:
             if self._lease is not None:
                 self._lease.cancel()  # it would wake the node for nothing
@@ -513,7 +519,7 @@ class WorkerAgent:
 
     def _lease_may_be_over(self) -> None:
         self._lease = None
-        over = self._answered + self._settings.lease_s
+        over = self._answered + self._lease_s
         late = self._clock() - over
         if late < 0:
             self._had_grace = False
@@ -527,7 +533,7 @@ class WorkerAgent:
         self._had_grace = False
         count = 0
         if self._pool is not None:
-            reason = f"the worker had no leader for {self._settings.lease_s:g} s and stopped what may write"
+            reason = f"the worker had no leader for {self._lease_s:g} s and stopped what may write"
             count = self._pool.lose_writes("no_leader", reason)
         self.writes_stopped_total += count
         log.warning(
@@ -538,9 +544,14 @@ class WorkerAgent:
     # ---- figures and end --------------------------------------------------------------------------------------
 
     @property
+    def confirmed_at(self) -> float:
+        """When the last heartbeat was sent that a leader has answered, on the clock of leases."""
+        return self._answered
+
+    @property
     def may_write_until(self) -> float:
         """When the lease ends, as it is now, on the clock of leases. In the past while there is no leader."""
-        return self._answered + self._settings.lease_s
+        return self._answered + self._lease_s
 
     @property
     def is_alone(self) -> bool:

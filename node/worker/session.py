@@ -123,6 +123,12 @@ class GiveUp(Struct, frozen=True, array_like=True, tag=9):
     attempts: list[TaskKey]
 
 
+class HeartbeatTakenFar(HeartbeatTaken, frozen=True, array_like=True, tag=10):
+    """The same in a cluster that stands in several regions. From feature level 19 on."""
+
+    longer_s: float = 0.0  # than a lease is otherwise; every leader waits for that (leader/leases.py)
+
+
 class Report(Struct, frozen=True, array_like=True, tag=20):
     """Everything that a worker has. `accepted`: a leader has welcomed this session before."""
 
@@ -166,7 +172,16 @@ class TaskHeartbeats(Struct, frozen=True, array_like=True, tag=23):
 
 
 FromLeader = (
-    Lead | Welcome | Refusal | Tasks | CancelAttempts | OutcomesTaken | HeartbeatTaken | GiveBack | GiveUp
+    Lead
+    | Welcome
+    | Refusal
+    | Tasks
+    | CancelAttempts
+    | OutcomesTaken
+    | HeartbeatTaken
+    | GiveBack
+    | GiveUp
+    | HeartbeatTakenFar
 )
 FromWorker = Report | Outcomes | Heartbeat | TaskHeartbeats
 TaskMessage = FromLeader | FromWorker

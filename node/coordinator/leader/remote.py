@@ -26,6 +26,7 @@ import msgspec
 from node.beat import BEAT_S, next_beat
 from node.coordinator.leader.departures import Departures
 from node.coordinator.leader.leader import Leader
+from node.coordinator.leader.leases import longer_leases
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.sink import Sink
 from node.coordinator.leader.takeover import TakeOver
@@ -43,6 +44,7 @@ from node.worker.session import (
     GiveUp,
     Heartbeat,
     HeartbeatTaken,
+    HeartbeatTakenFar,
     Lead,
     Outcomes,
     OutcomesTaken,
@@ -61,7 +63,8 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteSettings:
-    """Times of a leader. Those of the workers (node/worker/agent.py) are set to match."""
+    """Times of a leader. Those of the workers (node/worker/agent.py) are set to match. Over regions `lease_s`,
+    `write_stop_s` and `takeover_s` are longer: leases.py."""
 
     lease_s: float = 2.0
     """Since the last heartbeat; more than a worker's own lease (1.5 s) and what it takes to stop a write."""
@@ -179,6 +182,9 @@ class RemoteWorkers:
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._has_told_offers = False
+        self._longer: frozenset[str] = frozenset()  # whose leases are longer
+        self._longer_s = 0.0  # by how much
+        self._leases_level = 0  # at which that was worked out
         self._was_calm = False  # at the last look
         self._background: set[asyncio.Task[None]] = set()
         self._departures = Departures(leader, give_back=self._give_back, give_up=self._give_up)
@@ -210,6 +216,7 @@ class RemoteWorkers:
         self._since = self._asked_at = self._loop.time()
         self._decided = asyncio.Event()
         self._leader.demand.is_known = False
+        self._find_leases()
         self._has_told_offers = self._leader.cluster_level >= COST_LEVEL
         self._schedule_tick()
         for peer in (self._node_id, *self._port.peers_up()):
@@ -379,7 +386,7 @@ class RemoteWorkers:
     def _decide_if_ripe(self) -> None:
         takeover = self._leader.takeover
         if takeover is not None and (
-            takeover.is_ripe or self._loop.time() - self._since >= self._settings.takeover_s
+            takeover.is_ripe or self._loop.time() - self._since >= self._settings.takeover_s + self._longer_s
         ):
             receipt = Receipt(self._decided.set)
             self._leader.decide_takeover(receipt)
@@ -544,7 +551,11 @@ class RemoteWorkers:
                 vault, rests = self._vault_index(), self._rests()
                 for peer, (remote, epoch, sent_at) in beats.items():
                     if self._remotes.get(peer) is remote and remote.epoch == epoch:
-                        self._port.send(peer, HeartbeatTaken(term, epoch, sent_at, time, level, vault, rests))
+                        taken = (term, epoch, sent_at, time, level, vault, rests)
+                        if peer in self._longer:
+                            self._port.send(peer, HeartbeatTakenFar(*taken, self._longer_s))
+                        else:
+                            self._port.send(peer, HeartbeatTaken(*taken))
                         remote.is_confirmed, remote.answered_at, remote.rests = True, self._loop.time(), rests
                         self._set_capacity(remote)
         finally:
@@ -563,13 +574,24 @@ class RemoteWorkers:
             and member is not None
             and not member.draining
             and member.paused is None
+            # With the longer lease it would get tasks for seconds after its region has gone.
+            and not (self._longer_s and self._loop.time() - remote.heard_at > self._settings.fresh_s)
         )
         self._leader.set_capacity(remote.peer, remote.capacity if takes else 0)
 
     def members_changed(self) -> None:
         """One that is paused or drains gets no more from here on, and one that is resumed does."""
+        if self._term:
+            self._find_leases()
         for remote in self._remotes.values():
             self._set_capacity(remote)
+
+    def _find_leases(self) -> None:
+        leader = self._leader
+        self._leases_level = leader.cluster_level
+        self._longer, self._longer_s = longer_leases(
+            leader.membership, self._leases_level, leader.cluster_time
+        )
 
     def _schedule_tick(self) -> None:
         self._was_calm = self._is_calm()
@@ -599,6 +621,8 @@ class RemoteWorkers:
                 remote.heard_at += paused
                 if remote.down_at is not None:
                     remote.down_at += paused
+        if (self._longer_s and not self._longer) or self._leases_level != self._leader.cluster_level:
+            self._find_leases()
         was_calm = self._was_calm  # then a pause since the last look may not show, and sockets are read first
         self._schedule_tick()
         for remote in list(self._remotes.values()):
@@ -619,7 +643,7 @@ class RemoteWorkers:
             for peer in self._port.peers_up():
                 if peer not in self._remotes:
                     self._say_lead(peer)
-        if now - self._since >= settings.lease_s:
+        if now - self._since >= settings.lease_s + self._longer_s:
             self._give_up_silent_members()
 
     def _have_all_told(self) -> bool:
@@ -631,9 +655,10 @@ class RemoteWorkers:
         settings = self._settings
         if remote.peer not in self._leader.membership.members and remote.is_attached:
             return "the node was removed from the cluster"
-        if now - remote.heard_at > settings.lease_s:
-            return f"the worker was silent for {settings.lease_s:g} s"
-        stopped = now - remote.heard_at > settings.write_stop_s or not self._leader.has_writes(remote.peer)
+        silent_s = now - remote.heard_at - self._longer_s
+        if silent_s > settings.lease_s:
+            return f"the worker was silent for {settings.lease_s + self._longer_s:g} s"
+        stopped = silent_s > settings.write_stop_s or not self._leader.has_writes(remote.peer)
         if remote.down_at is not None and now - remote.down_at > settings.link_grace_s and stopped:
             return f"the link to the worker was lost for {settings.link_grace_s:g} s"
         return ""
