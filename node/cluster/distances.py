@@ -14,6 +14,7 @@ from typing import Annotated, Final, Protocol
 
 import msgspec
 
+from node.beat import until_beat
 from node.cluster.facts import CallFace
 from node.cluster.neighbours import Neighbour
 from node.errors import ThaiyyalError
@@ -27,6 +28,9 @@ log = logging.getLogger(__name__)
 METHOD: Final = "node.distances"
 FRESH_S: Final = 1.0
 """What was worked out is used for so long: the scheduler asks for each task."""
+TELL_S: Final = 2.0
+UNMEASURED_S: Final = 0.2
+"""What the log takes for the round trip to a voter of another region, until that is measured."""
 ASK_S: Final = 1.5
 """For the answer of another region: a new link takes five round trips."""
 round_trip_s_max: Final = 60.0
@@ -82,7 +86,8 @@ class Distances:
         self._looked_at = self._asked_at = -inf
         self._members: dict[str, float] = {}
         self._row: dict[str, float] = {}
-        self._way_s = 0.0
+        self._way_s = self._furthest_s = 0.0
+        self._news = asyncio.Event()
         self._rows: dict[str, dict[str, float]] = {}  # of other regions, in their words
         self._asking = asyncio.Lock()
         gossip.add_listener(self._changed)
@@ -137,6 +142,19 @@ class Distances:
         way_s = self.way_s()
         return way_s + status.sync_latency_s if way_s else max(status.commit_latency_s, status.sync_latency_s)
 
+    async def keep_telling(self, tell: Callable[[float, float], None]) -> None:
+        """Until cancelled: `tell(to the furthest member of the log, way_s())`, on the beat and when members change.
+        Without regions it never wakes."""
+        while True:
+            self._news.clear()
+            if self.is_spread:
+                self._look()
+                tell(self._furthest_s, self._way_s)
+                await until_beat(TELL_S, unless=self._news)
+            else:
+                tell(0.0, 0.0)
+                await self._news.wait()
+
     async def table(self) -> Table:
         """Between all regions with a living node, within ASK_S. Meant for the leader, which has a link to everybody."""
         async with self._asking:
@@ -175,6 +193,8 @@ class Distances:
             region = self._regions[neighbour.id] = site_of(neighbour.meta.labels).region
             if region != self.region:
                 self._far.add(neighbour.id)
+        if self.is_spread or self._far:
+            self._news.set()
         self.is_spread = bool(self._far)
         self._looked_at = -inf
 
@@ -207,6 +227,9 @@ class Distances:
         )
         ways = [0.0 if region == self.region else row.get(region or "", inf) for region in voters.values()]
         self._way_s = 0.0 if status is None else way_to_majority_s(ways, len(status.voters))
+        members = () if status is None else (*status.voters, *status.learners)
+        elsewhere = {self._regions[id] for id in members if id in self._far and id not in self._dead}
+        self._furthest_s = max((row.get(region, UNMEASURED_S) for region in elsewhere), default=0.0)
 
 
 def way_to_majority_s(ways_s: Iterable[float], voters: int) -> float:

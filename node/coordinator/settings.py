@@ -56,6 +56,13 @@ class Settings:
     """Batches under way at once, where disk or network are slow: the next need not wait for the commit of the last."""
     quick_commit_s: float = 0.005
     """Where commits take less, one batch is under way: each costs as much as ten starts, and they are half as many."""
+    far_proposals_max: int = 64
+    """Batches under way at once, where each commit goes to another region: they are spread over the way, so that none
+    waits for a commit before its own."""
+    far_bytes_max: int = 16 * MIB
+    """Of these batches together: half of what the log takes before it is committed."""
+    far_gap_s: float = 0.002
+    """The least time between two of these: closer ones would cost more than they gain."""
     parts_max: int = 8
     """Parts of one big batch under way at once."""
     retry_s: float = 0.2

@@ -141,8 +141,11 @@ class Peer:
             journal = await voter.open_log(settings, links.address, control=node.control, trust=node.trust)
             parts.run("log", journal.wait_stopped())
             parts.run("coordinator", voter.coordinator.serve())
+            parts.run("distances", links.distances.keep_telling(voter.set_distances))
         if settings.cluster.site.region:
             parts.run("region", remember_first_region(settings, node.runners.agent.welcome))
+        if settings.cluster.site.region and voter is None:
+            parts.run("nearby", node.nearby.run())
         parts.run("control", node.control.run())
         parts.run("trust", node.trust.run())
         parts.run("payloads", node.payloads.run())
@@ -186,6 +189,7 @@ class Peer:
         return ApiParts(
             engine=node.engine,
             ask=node.engine.ask,
+            watch=node.links.watch,
             authenticator=Authenticator(
                 local=node.place.credential,
                 tokens=node.tokens,

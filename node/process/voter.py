@@ -106,6 +106,11 @@ class Voter:
         control.attach_log(log)
         return log
 
+    def set_distances(self, furthest_s: float, way_s: float) -> None:
+        """See `Distances.keep_telling`."""
+        self.log.set_round_trip(furthest_s)
+        self.coordinator.leader.proposing.way_s = way_s
+
     async def close(self) -> None:
         """The stores stay open."""
         await self.workers.close()

@@ -141,6 +141,11 @@ class Proposing:
         self._pump_scheduled = False
         self._timed = (-1, 0.0)  # token of a batch under way, and when it was proposed
         self._commit_s = 0.0  # what disk and network take: near the least of the last commits
+        self.way_s = 0.0
+        """Of a commit, to another region and back; 0.0: a majority is here."""
+        self._far_bytes: dict[int, int] = {}  # of the batches under way, by token
+        self._gap_ends_at = 0.0
+        self._waits_for_gap = False
         self.relief_s: Callable[[], float | None] = _nobody_else
         """In how many seconds a voter with room leads, should this disk be full; None: not soon."""
         self.proposals_total = 0
@@ -169,6 +174,7 @@ class Proposing:
         self._failed.clear()
         self._inbox_bytes = 0
         self._parts.clear()
+        self._waits_for_gap = False  # its timer ends with the office
 
     @property
     def inbox_commands(self) -> int:
@@ -234,6 +240,8 @@ class Proposing:
         self._pump_scheduled = False
         settings = self._settings
         at_once = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
+        if self.way_s > settings.quick_commit_s:
+            at_once = self._at_once_far()
         while (
             self._log is not None
             and self._inbox
@@ -251,6 +259,28 @@ class Proposing:
             self._propose(items)
         if self._log is not None and self._big and not self._parts:
             self._propose([self._big.popleft()])
+
+    def _at_once_far(self) -> int:
+        """One more after each gap, and those that are full anyway. Without gaps a crowd would use up the window in a
+        moment, and the next ones would wait a round trip for room."""
+        settings, now = self._settings, self._loop.time()
+        under_way = len(self._sent) - len(self._parts)
+        more = max(
+            self._inbox_bytes // settings.entry_bytes_max, len(self._inbox) // settings.entry_commands_max
+        )
+        if self._inbox and (now >= self._gap_ends_at or under_way < settings.proposals_max):
+            self._gap_ends_at = now + max(settings.far_gap_s, 2 * self.way_s / settings.far_proposals_max)
+            more += 1
+        elif self._inbox and not self._waits_for_gap:
+            self._waits_for_gap = True
+            self._later(self._gap_ends_at - now, self._end_gap)
+        self._far_bytes = {token: size for token, size in self._far_bytes.items() if token in self._sent}
+        fitting = (settings.far_bytes_max - sum(self._far_bytes.values())) // settings.entry_bytes_max
+        return min(under_way + min(more, fitting), settings.far_proposals_max)
+
+    def _end_gap(self) -> None:
+        self._waits_for_gap, self._gap_ends_at = False, 0.0
+        self.schedule()
 
     def _as_many_as_fit(self) -> list[Item]:
         """At least one, out of the inbox."""
@@ -281,6 +311,8 @@ class Proposing:
         if len(data) <= self._settings.entry_bytes_max * 17 // 16:  # sizes are estimates; an entry has room
             if self._timed[0] not in self._sent:
                 self._timed = (token, self._loop.time())
+            if self.way_s:
+                self._far_bytes[token] = len(data)
             self._send(token, data)
         else:
             self._parts.append(
