@@ -8,12 +8,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeVar
 
+from node.cluster.control import ClusterControl
 from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.name_settings import NameSettings
+from node.cluster.near.replica import NearReplica
 from node.cluster.packages import Catalog
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
+from node.cluster.silence import Silence
 from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
@@ -54,6 +57,8 @@ class Around:
     calls: Calls
     watch: LeaderWatch
     distances: Distances  # to other nodes and regions
+    silence: Silence  # for drills
+    control: Callable[[], ClusterControl]  # once the parts run
     coordinator: Coordinator | None  # of a node that holds the log
     voters: Callable[[], frozenset[str]]
     witnesses: Callable[
@@ -73,6 +78,7 @@ class Around:
     tell: Callable[[Reported], None]  # the audit log, of what leaves no command
     python_steps: Mapping[str, StepType]  # of its own modules
     background: Mapping[str, Part]  # by the names of their features; all are there when one of them runs
+    near: NearReplica | None = None  # its replica, as it answers the readers of its region
 
     def full_voters(self) -> frozenset[str]:
         """Those that are no witnesses."""
@@ -109,6 +115,11 @@ class Part:
 
     async def close(self) -> None:
         """After `run` has ended."""
+
+    def sends(self) -> str:
+        """Asked again and again while a drill holds all writes (`Regions.holds_writes`), before it changes the leader:
+        what this one has sent to the outside and not recorded yet, for people; "": nothing."""
+        return ""
 
     def figures(self) -> Mapping[str, Any]:
         """For the metrics, under the name of the feature."""

@@ -11,7 +11,7 @@ import asyncio
 import json
 import logging
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -23,6 +23,7 @@ from gossip.stream import Streams
 from node.beat import phase_s
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass
+from node.sites import site_of
 
 log = logging.getLogger(__name__)
 
@@ -88,9 +89,12 @@ class Neighbours:
             streams=streams,
             on_event=self._on_event,
             settings=Settings(phase_s=phase_s(asyncio.get_running_loop()), rest_periods=2, rest_exchanges=4),
+            place_of=_region_of,
         )
         for cls in (LinkClass.RAFT, LinkClass.TASK):
             mesh.handle(cls, on_down=self._link_down)
+        for cls in (LinkClass.RAFT, LinkClass.API):  # these are dialled whatever gossip believes
+            mesh.handle(cls, on_up=self._gossip.greet)
         self._running = False
         self._listeners: list[Callable[[Neighbour], None]] = []
         self.started = asyncio.get_running_loop().create_future()
@@ -161,6 +165,11 @@ class Neighbours:
         """It was removed from the cluster: what it says, and what is said of it, counts no more."""
         self._gossip.exclude(node_id)
 
+    def keep_among(self, node_ids: Collection[str] | None) -> None:
+        """Gossip with these only; None: with all again."""
+        if self._running:
+            self._gossip.keep_among(node_ids)
+
     def known_addresses(self) -> list[str]:
         """Cluster ports of other nodes, of now and of earlier runs."""
         return list(dict.fromkeys((*self._known.values(), *self._addresses, *self._seeds)))
@@ -183,7 +192,7 @@ class Neighbours:
 
     def round_trip_s(self, node_id: str) -> float | None:
         """As the probes have measured it; only of nodes in other regions."""
-        return None
+        return self._gossip.round_trip_s(node_id)
 
     def live(self) -> list[Neighbour]:
         """Everybody who lives, this node included."""
@@ -250,11 +259,18 @@ class Neighbours:
 
 
 def _neighbour(row: Member) -> Neighbour:
+    return Neighbour(row.node_id, str(row.address), _STATES[row.state], _meta_of(row.meta))
+
+
+def _meta_of(encoded: bytes) -> NodeMeta:
     try:
-        meta = decode_meta(row.meta)
+        return decode_meta(encoded)
     except Malformed:
-        meta = NodeMeta()  # of a version that describes itself otherwise
-    return Neighbour(row.node_id, str(row.address), _STATES[row.state], meta)
+        return NodeMeta()  # of a version that describes itself otherwise
+
+
+def _region_of(meta: bytes) -> str:
+    return site_of(_meta_of(meta).labels).region
 
 
 def read_addresses(path: Path) -> list[str]:

@@ -7,6 +7,8 @@ message in the next. Handlers are called straight from the reading task.
 from __future__ import annotations
 
 import asyncio
+import socket as sockets
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
@@ -25,6 +27,9 @@ out."""
 
 BYE_S = 0.05
 """How long a connection stays after the farewell, for it to arrive."""
+
+_THIN_LINEAR_TIMEOUTS = 16
+"""Linux's option: a connection with little under way repeats a packet six times before it begins to back off."""
 
 CONNECTION_ERRORS = (OSError, ClientError)
 """What aiohttp raises when the other side is gone."""
@@ -70,6 +75,13 @@ class Socket:
         if self._transport.is_closing():  # asyncio's TLS transport has no buffer to ask then
             return 0
         return self._transport.get_write_buffer_size()
+
+    def repeat_soon(self) -> None:
+        """After a lost packet or a short cut, TCP is not to wait twice as long each time. Where the system can."""
+        found = self._transport.get_extra_info("socket")
+        if found is not None and sys.platform == "linux":
+            with suppress(OSError, ValueError):  # closed meanwhile
+                found.setsockopt(sockets.IPPROTO_TCP, _THIN_LINEAR_TIMEOUTS, 1)
 
     def ssl_object(self) -> Any:
         """None without TLS."""
@@ -119,6 +131,7 @@ class Link:
         self.connected_at = wall
         self.used_at = now
         self.down_reason: str | None = None
+        self._is_abandoned = False
         self.sent_bytes = self.received_frames = self.received_bytes = 0
         self.unknown_messages = 0
         self.outbox = Outbox(
@@ -137,6 +150,7 @@ class Link:
         self._wake: asyncio.Future[None] | None = None
         self._room_waiters: list[asyncio.Future[None]] = []
         self._handed_bytes = 0
+        self._is_far = False
         self._loop = asyncio.get_running_loop()
 
     @property
@@ -146,6 +160,13 @@ class Link:
     @property
     def rtt_s(self) -> float | None:
         return self._liveness.rtt_s
+
+    def reach_far(self, settings: LinkSettings) -> None:
+        """The peer stands in another region."""
+        self._is_far = True
+        self.outbox.shorten_messages(settings.far_message_bytes_max)
+        self._liveness.silent_s_max = max(self._liveness.silent_s_max, settings.far_silent_s)
+        self._socket.repeat_soon()
 
     def peer_certificate(self) -> bytes | None:
         """As it was when the link came up (DER); None without TLS."""
@@ -205,6 +226,18 @@ class Link:
         else:
             self._loop.call_later(BYE_S, self._socket.abort)
 
+    def abandon(self, reason: str) -> None:
+        """As `lower`, but the other side is not told: the connection stays, unanswered, until that side gives it up or
+        `abort` is called."""
+        self._is_abandoned = True
+        self.down_reason = reason
+        self.outbox.clear()
+        self._release_room_waiters()
+
+    def abort(self) -> None:
+        """End the connection of one that was abandoned."""
+        self._socket.abort()
+
     async def run(self, on_end: Callable[[Link, str], None]) -> None:
         """Read and write until the link ends; `on_end` is told the reason at once. Cancelled: the connection is
         aborted too."""
@@ -234,6 +267,8 @@ class Link:
             except CONNECTION_ERRORS as error:
                 return f"the connection broke: {error or type(error).__name__}"
             if self.down_reason is not None:
+                if self._is_abandoned and message is not None:
+                    continue
                 return self.down_reason
             if message is None:
                 return "the connection was closed"
@@ -258,6 +293,8 @@ class Link:
                 self.used_at = now
                 if frame is not None:
                     self._deliver([frame], now)
+                elif self._is_far and self.cls is LinkClass.RAFT:
+                    self._deliver([], now)  # heartbeats wait behind this frame
             case wire.PING:
                 self._pong = wire.encode_pong(message)
                 self._wake_writer()
@@ -311,6 +348,8 @@ class Link:
 
     async def _say_bye(self, reason: str) -> None:
         """Tell the other side why; it closes the connection then."""
+        if self._is_abandoned:
+            await asyncio.Event().wait()  # until the reader ends
         await self._socket.send(wire.encode_bye(reason))
         await asyncio.sleep(BYE_S)
 

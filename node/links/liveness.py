@@ -33,6 +33,7 @@ class Liveness:
     def __init__(self, *, now: float, interval_s: float, phase: float = 0.0) -> None:
         """`phase` in 0..1 spreads the pings of many links."""
         self._interval_s = interval_s
+        self.silent_s_max = SILENT_INTERVALS_MAX * interval_s
         self._heard_at = self._said_at = now
         self._handed_bytes = 0
         self._ticked_at = now
@@ -58,7 +59,7 @@ class Liveness:
         if late:
             self._heard_at = max(self._heard_at, now - self._interval_s)
             self._ping_at = self._measure_at = now
-        elif now - self._heard_at > SILENT_INTERVALS_MAX * self._interval_s:
+        elif now - self._heard_at > self.silent_s_max:
             return Verdict.DEAD
         is_unheard = now - self._heard_at >= _QUIET_INTERVALS * self._interval_s
         is_silent = is_unheard or now - self._said_at >= self._interval_s

@@ -16,7 +16,7 @@ import random
 import secrets
 import ssl
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final
 
 from aiohttp import web
@@ -131,8 +131,13 @@ class Mesh:
         self._addresses: dict[str, str] = {}
         self._pairs: dict[tuple[str, LinkClass], _Pair] = {}
         self._refused: set[str] = set()
+        self.is_far: Callable[[str], bool] | None = None
+        """Does a peer stand in another region? Asked when a link comes up."""
         self._is_trusted: Callable[[bytes], bool] | None = None  # once a CA was replaced
         self._door: Door | None = None
+        self._among: frozenset[str] | None = None  # while it is silent: the only peers
+        self._silence = ""  # and why
+        self._abandoned: list[Link] = []
         self._told: set[tuple[str, str]] = set()  # refusals by others, in the log and still so
         self._handlers = {cls: _Handlers() for cls in LinkClass}
         self._background: set[asyncio.Task[None]] = set()
@@ -177,6 +182,8 @@ class Mesh:
             if pair.link is not None:
                 self._down(pair.link, "this node closes")
             self._release_waiters(pair)
+        for link in self._abandoned:
+            link.abort()
         for socket in self._greeting:
             socket.abort()  # the server would wait for their hellos, and take none any more
         if self._background:
@@ -234,6 +241,12 @@ class Mesh:
                 if pair.link is not None:
                     pair.link.ping(now)
                 self._review(pair)
+
+    def reach_far(self, peer: str) -> None:
+        """It has turned out to stand in another region: for the links that are up already."""
+        for cls in LinkClass:
+            if (link := self._link(peer, cls)) is not None:
+                link.reach_far(self.settings)
 
     def address_of(self, node_id: str) -> str | None:
         return self._addresses.get(node_id)
@@ -363,8 +376,30 @@ class Mesh:
             pair.failures = 0
             pair.hurry.set()
 
+    def keep_among(self, peers: Collection[str] | None, why: str = "") -> None:
+        """Have links with these only; None: with all again. The others are not told: their links go unanswered. `why`
+        continues a sentence that begins with this node's name."""
+        self._among, self._silence = None if peers is None else frozenset(peers), why
+        for link in self._abandoned:
+            link.abort()
+        self._abandoned = [
+            pair.link for pair in self._pairs.values() if pair.link is not None and self._is_apart(pair.peer)
+        ]
+        for link in self._abandoned:  # all of them first: who hears that one is down may send on the next
+            link.abandon(f"this node {why}")
+        for link in self._abandoned:
+            self._down(link, f"this node {why}")
+        self.door_opened()
+        for pair in list(self._pairs.values()):
+            self._review(pair)
+
+    def _is_apart(self, peer: str) -> bool:
+        return self._among is not None and peer not in self._among
+
     def keeps_out(self, peer: str, cls: LinkClass) -> str:
         """Why a node that is no outsider has to wait nevertheless; "" when it has not."""
+        if self._among is not None and peer not in self._among:
+            return self._silence
         return "" if self._door is None else self._door.keeps_out(peer, cls)
 
     def is_refused_by(self, who: str) -> bool:
@@ -395,6 +430,11 @@ class Mesh:
         if caller.node_id in self._refused:
             raise web.HTTPForbidden(text=removed_text(caller.node_id))
         return caller.node_id
+
+    def is_of_voter(self, request: web.Request) -> bool:
+        """May who asks vote, as its certificate says? Without TLS everybody may. Raises as `caller_id`."""
+        caller = self._certified(request) if self.caller_id(request) is not None else None
+        return not self.tls or (caller is not None and caller.role == "voter")
 
     def _certified(self, request: web.Request) -> PeerName | None:
         """Raises 403 when the certificate's CA counts no more, and ends the connection: a member comes anew."""
@@ -435,6 +475,7 @@ class Mesh:
             and (pair.wanted or bool(pair.waiters))
             and pair.peer in self._addresses
             and pair.peer not in self._refused
+            and not self._is_apart(pair.peer)
             and self._handlers[pair.cls].on_frames is not None
             and not self._closing
         )
@@ -449,6 +490,8 @@ class Mesh:
         pair = self._pair(link.peer, link.cls)
         assert pair.link is None
         pair.link = pair.last = link
+        if self.is_far is not None and self.is_far(link.peer):
+            link.reach_far(self.settings)
         pair.last_error = pair.without = ""
         self._told = {told for told in self._told if told[0] != link.peer}
         log.info(
@@ -502,6 +545,8 @@ class Mesh:
             return "this node closes"
         if peer in self._refused:
             return "it was removed from the cluster"
+        if self._is_apart(peer):
+            return f"this node {self._silence}"
         return "" if peer in self._addresses else "its address is not known"
 
     def _status(self, pair: _Pair) -> LinkStatus:
@@ -662,7 +707,7 @@ class Mesh:
             raise _DialFailed(f"{address} answered with something that cannot be read: {error}") from error
         if welcome.node_id != pair.peer:
             raise _DialFailed(wrong_node(welcome.node_id, address=address, expected=pair.peer))
-        if pair.peer in self._refused or self._closing:
+        if pair.peer in self._refused or self._closing or self._is_apart(pair.peer):
             raise _DialFailed(self._why_never(pair.peer))
         if pair.link is not None:
             if not glare.newer_stays(node_id=self.node_id, peer=pair.peer, outgoing=pair.link.outgoing):

@@ -38,6 +38,10 @@ class Outbox:
             self.peak_bytes = queued
         return True
 
+    def shorten_messages(self, bytes_max: int) -> None:
+        """From the next one on."""
+        self._message_bytes_max = min(self._message_bytes_max, bytes_max)
+
     def has_room(self, frame_bytes: int) -> bool:
         """Would a frame of this size be taken now, with some air left?"""
         return self.queued_bytes == 0 or 2 * (self.queued_bytes + frame_bytes) <= self._queue_bytes_max

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass
+from raft.messages import BYTES_COME
 from raft.transport import OnFrame, OnLinkClosed
 
 
@@ -52,7 +53,7 @@ class MeshTransport:
     def _take(self, peer: str, frames: list[bytes]) -> None:
         on_frame = self._on_frame
         assert on_frame is not None
-        for frame in frames:
+        for frame in frames or (BYTES_COME,):
             if not self._closed:
                 on_frame(peer, frame)
 

@@ -48,6 +48,10 @@ class LinkSettings(Struct, frozen=True, kw_only=True):
     api: ClassLimits = ClassLimits(frame_bytes_max=32 * MIB, queue_bytes_max=64 * MIB, ping_interval_s=1.0)
     message_bytes_max: int = 256 * 1024
     """Frames of one turn share a message up to this; a longer frame goes in pieces, with pings between them."""
+    far_message_bytes_max: int = 32 * 1024
+    """The same to another region. Only a whole message is heard, and at 200 ms TCP may need seconds for a long one."""
+    far_silent_s: float = 2.5
+    """No link to another region is closed for a shorter silence: at 200 ms a packet that is lost twice takes 1.3 s."""
     dial_timeout_s: float = 2.0
     """TCP, TLS and hello together."""
     dial_busy_timeout_s: float = 7.0

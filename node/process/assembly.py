@@ -15,6 +15,7 @@ from node.api.authentication import TokenSource
 from node.api.holding import Holding
 from node.api.judging import Judging
 from node.caller import Caller
+from node.cluster.arrivals import Arrivals
 from node.cluster.autopilot import AutopilotSettings
 from node.cluster.background import Around, Part
 from node.cluster.control import ClusterControl
@@ -23,8 +24,10 @@ from node.cluster.packages import Catalog
 from node.cluster.payloads.engine import PayloadEngine
 from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
+from node.cluster.payloads.wire import LOOK
 from node.cluster.trusting import TrustParts
 from node.cluster.vault_keeper import VaultKeeper
+from node.cluster.vault_rows import ROWS
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit_records import CLUSTER, Reported
@@ -37,6 +40,7 @@ from node.identity.seals import signer_of
 from node.process.api_place import ApiPlace
 from node.process.chosen import chosen
 from node.process.links import VERSION, Home, Links
+from node.process.nearby import Nearby
 from node.process.parts import Parts
 from node.process.runners import Runners
 from node.process.settings import NodeSettings
@@ -80,6 +84,7 @@ class Assembly:
         self.voter = Voter(coordinator, links) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
         witnesses = self.voter.witnesses if self.voter is not None else frozenset
+        self.nearby = Nearby(links, self.voter, parts, self.cluster_level)
         self.payloads = PayloadService(
             node_id=links.node_id,
             directory=directory / "payloads",
@@ -98,6 +103,9 @@ class Assembly:
             encrypts=settings.encrypt_payloads,
             is_witness=cluster.site.is_witness,
         )
+        if (replica := self.nearby.replica) is not None:
+            replica.serve(ROWS, self.vault.rows_here)
+            replica.serve(LOOK, self.payloads.look_here)
         self.opening = opening = Opening(self.vault, self.cluster_level)
         self.engine = PayloadEngine(
             payloads=self.payloads,
@@ -108,6 +116,10 @@ class Assembly:
             watch=watch,
             level=self.cluster_level,
         )
+        arrivals = None
+        if self.voter is not None and cluster.site.region:
+            arrivals = self.engine.arrivals = Arrivals(links.node_id)
+            self.voter.count_arrivals(arrivals)
         self.catalog = Catalog(self.engine.ask, self.cluster_level)
         self.door = Door(self.vault)
         self.hosts = Hosts(settings.worker, self.door, self.vault)
@@ -121,10 +133,12 @@ class Assembly:
             names=settings.names,
             data_dir=directory,
             ask=self.engine.ask,
-            start=self.engine.start,
+            start=self.engine.start if arrivals is None else arrivals.uncounted(self.engine.start),
             calls=calls,
             watch=watch,
             distances=links.distances,
+            silence=links.silence,
+            control=lambda: self.control,
             coordinator=coordinator,
             voters=voters,
             witnesses=witnesses,
@@ -142,6 +156,7 @@ class Assembly:
             tell=self.tell,
             python_steps=user_types,
             background=self.background,
+            near=self.nearby.replica,
         )
         for name, kind in in_background():
             self.background[name] = part = kind.of(around)
@@ -174,6 +189,7 @@ class Assembly:
             tracer=self.tracer,
             on_lines=self._take_lines,
         )
+        self.nearby.go_by(self.runners.agent, speaks_tls=self.place.tls is not None)
         self.trust = TrustParts(
             keeper=links.keeper,
             mesh=links.mesh,
@@ -205,8 +221,15 @@ class Assembly:
             token_text=lambda secret: JoinToken(fingerprint(signing.ca_cert()), secret).text,
             on_left=parts.left.set,
             settings=ControlSettings(
-                autopilot=AutopilotSettings(voters=cluster.voters, replace_after_s=cluster.replace_after_s)
+                autopilot=AutopilotSettings(
+                    voters=cluster.voters,
+                    replace_after_s=cluster.replace_after_s,
+                    home_after_s=cluster.home_after_s,
+                ),
+                is_witness=cluster.site.is_witness,
             ),
+            distances=links.distances,
+            arrivals=arrivals,
         )
         if coordinator is not None:
             coordinator.signer = lambda: signer_of(links.keeper.identity)

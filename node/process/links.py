@@ -12,7 +12,9 @@ from gossip import Address, NodeMeta
 from node.cluster.asking import Asker
 from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.neighbours import Neighbours
+from node.cluster.near.vicinity import Vicinity
+from node.cluster.neighbours import Neighbour, Neighbours
+from node.cluster.silence import Silence
 from node.cluster.task_links import MeshTaskLinks
 from node.identity.identity import Identity
 from node.identity.keeper import IdentityKeeper
@@ -79,6 +81,7 @@ class Links:
             streams=self.streams,
             remembered=settings.data_dir / "neighbours.json",
         )
+        self.silence = Silence(self.mesh, self.neighbours)
         self.distances = Distances(
             node_id=identity.node_id,
             region=site_of(self._meta.labels).region,
@@ -87,6 +90,16 @@ class Links:
             calls=self.calls,
             clock=asyncio.get_running_loop().time,
         )
+        self.vicinity = Vicinity(
+            node_id=identity.node_id,
+            region=self.distances.region,
+            watch=self.watch,
+            mesh=self.mesh,
+            distances=self.distances,
+        )
+        self.neighbours.add_listener(self.vicinity.heard_of)
+        self.mesh.is_far = self.distances.is_far
+        self.neighbours.add_listener(self._neighbour_changed)
 
     def tell_api(self, address: str) -> None:
         """To everybody: where the API of this node is."""
@@ -95,6 +108,10 @@ class Links:
     def addresses(self) -> list[tuple[str, str]]:
         """For a node that joins: whom it may call."""
         return [(neighbour.id, neighbour.address) for neighbour in self.neighbours.live()]
+
+    def _neighbour_changed(self, neighbour: Neighbour) -> None:
+        if self.distances.is_far(neighbour.id):
+            self.mesh.reach_far(neighbour.id)
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
         """A node that does not vote keeps a link to whoever leads, for its clients' requests."""

@@ -28,6 +28,9 @@ Phase = Literal["preparing", "silent", "returning", "ended"]
 Outcome = Literal["", "completed", "stopped", "ended_early", "called_off"]
 """`completed`: it lasted its time. `stopped`: a person ended it. `ended_early`: another region faltered, or the silent
 spoke again by themselves. `called_off`: nobody fell silent."""
+Writes = Literal["free", "ending", "ended"]
+"""Of the whole cluster. A change of leader leaves those in doubt that are out, so before the two of a drill none is
+handed out (`ending`) until none is left (`ended`)."""
 
 
 class Drained(Struct, array_like=True, frozen=True):
@@ -55,8 +58,12 @@ class Drill(Struct, array_like=True, frozen=True):
     leader_before: str
     voters_before: tuple[str, ...]
     up_before: tuple[str, ...]  # members of the region
+    relied_on: tuple[str, ...] = ()  # voters elsewhere that worked
+    regions_before: tuple[str, ...] = ()  # the others, as far as a member was up there
     operation: str = ""  # tells a repetition of the request
     phase: Phase = "preparing"
+    writes: Writes = "free"
+    held_at: float = 0.0  # since when they are not free
     silent_at: float | None = None  # when its nodes were told to fall silent
     returned_at: float | None = None  # from when they were not told to go on any more
     ended_at: float | None = None
@@ -65,7 +72,7 @@ class Drill(Struct, array_like=True, frozen=True):
     pause_s: float | None = None  # for how long nobody decided; None: not measured
     took_over: str = ""  # the node that led after the pause; "": the leader stayed
     took_over_region: str = ""
-    tasks_repeated: int = 0  # that its nodes had when they fell silent
+    tasks_repeated: int | None = None  # that its nodes had when they fell silent; None: not counted
     not_as_before: tuple[str, ...] = ()  # at the end, in words
 
     @property
@@ -101,9 +108,20 @@ class Regions:
         return region not in self.drained
 
     def takes_writes(self, region: str) -> bool:
-        """And a write? Not from the request of its drill to the end of that."""
+        """And a write? Not from the request of its drill to the end of that, nor while a drill holds all."""
         drill = self.drill
-        return region not in self.drained and (drill is None or drill.region != region)
+        is_held = drill is not None and (drill.region == region or drill.writes != "free")
+        return region not in self.drained and not is_held
+
+    @property
+    def holds_writes(self) -> bool:
+        """Does a drill keep all writes of the cluster from being handed out?"""
+        return (drill := self.drill) is not None and drill.writes != "free"
+
+    @property
+    def no_write_is_out(self) -> bool:
+        """Is it certain that no worker has one? Then a new leader need not ask."""
+        return (drill := self.drill) is not None and drill.writes == "ended"
 
     def put_drained(self, region: str, row: Drained | None) -> None:
         """None: it is not."""
@@ -137,7 +155,7 @@ class Regions:
             if not drill.outcome:
                 outcome: Outcome = "called_off" if drill.phase == "preparing" else "ended_early"
                 drill = replace(drill, outcome=outcome, reason="the cluster was recovered from one voter")
-            self.put_drill(replace(drill, phase="ended", ended_at=now))
+            self.put_drill(replace(drill, phase="ended", writes="free", ended_at=now))
 
     def check_invariants(self) -> None:
         """Raise AssertionError where the tables contradict themselves."""

@@ -136,7 +136,7 @@ class Streamer(Part):
             self._follow_state(leader, source, group)
             with contextlib.suppress(ThaiyyalError):  # the next look, or the next leader, does it
                 await self._note_changes(leader)
-                if self._running and time() >= commit_due:
+                if self._running and (time() >= commit_due or leader.state.regions.holds_writes):
                     commit_due = time() + self._pace.commit_s
                     await self._commit(leader)
                     await self._find_ages()
@@ -161,6 +161,7 @@ class Streamer(Part):
                 open_outlet=self._opener(stream.spec),
                 backlog_per_s=stream.spec.backlog_per_s,
                 pace=self._pace,
+                is_held=lambda: leader.state.regions.holds_writes,
             )
             feeding = None if stream.is_paused else group.create_task(feed.run(), name="audit stream")
             self._running[key] = _Running(stream, feed, feeding)
@@ -247,6 +248,16 @@ class Streamer(Part):
         for outcome in await asyncio.gather(*map(leader.propose, moves), return_exceptions=True):
             if isinstance(outcome, BaseException):
                 raise outcome
+
+    def sends(self) -> str:
+        """See Part."""
+        streams = STREAMS.of(self._coordinator.state) if self._coordinator is not None else {}
+        for key, running in self._running.items():
+            feed = running.feed
+            if key in streams and (feed.is_sending or streams[key].progress != feed.confirmed):
+                self.wake()
+                return f"the audit stream {called(key)}"
+        return ""
 
     async def drain(self) -> None:
         """See Part."""

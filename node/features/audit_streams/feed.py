@@ -63,8 +63,9 @@ class Feed:
         open_outlet: Callable[[], Outlet],
         backlog_per_s: int,
         pace: Pace,
+        is_held: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`open_outlet` raises Away."""
+        """`open_outlet` raises Away. While it `is_held` it begins to send no records."""
         self.sent = self.confirmed = progress
         self.has_worked = False
         """Since the start, or since its last failure."""
@@ -72,6 +73,8 @@ class Feed:
         """Cluster time; 0 while it is not."""
         self.problem = ""
         self.backlog_problem = ""
+        self.is_sending = False
+        self._is_held = is_held
         self._name = name
         self._source = source
         self._shape = shape
@@ -112,8 +115,12 @@ class Feed:
             mark_due, settle_due = self._time() + pace.mark_s, self._time() + pace.settle_s
             while True:
                 outlet.check()
+                while self._is_held():
+                    await until_beat(pace.look_s)
+                self.is_sending = True
                 has_more = await self._send_new(outlet)
                 is_news = not has_more and await self._send_owed(outlet)
+                self.is_sending = False
                 self.has_worked, self.failing_since, self.problem = True, 0.0, ""
                 soon = self._time() + pace.look_s / 2
                 if is_news or mark_due <= soon:
@@ -125,6 +132,7 @@ class Feed:
                 if not has_more:
                     await self._rest()
         finally:
+            self.is_sending = False
             await outlet.close()
 
     async def _begin(self, outlet: Outlet) -> None:

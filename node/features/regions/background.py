@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from typing import Any, Self
 
 from node.cluster.background import Around, Part
+from node.features.regions.drills.leading import Conductor
+from node.features.regions.drills.silent import Listener
 from node.features.regions.overview.sight import Sight
 
 
@@ -19,6 +21,18 @@ class Drilling(Part):
 
     def __init__(self, node: Around) -> None:
         self.sight = Sight(node)
+        self._silence = node.silence
+        self._listener = Listener(node.silence, node.site.region, lambda: node.watch.term)
+        self._conductor = None if node.coordinator is None else Conductor(node, node.coordinator)
+
+    async def run(self) -> None:
+        """See Part."""
+        self._silence.serve(self._listener.hear)
+        await (self._conductor or super()).run()
+
+    async def close(self) -> None:
+        """See Part."""
+        self._listener.close()
 
     def figures(self) -> Mapping[str, Any]:
         """See Part."""

@@ -32,9 +32,25 @@ def drain_view(node: Coordinator, region: str) -> DrainView:
     if row is None:
         return DrainView(region, False)
     if not node.is_leading:
-        return DrainView(region, True, row.since, row.by)
+        return DrainView(region, True, row.since, row.by, detail="nobody who leads has told how far it is")
+    leader = node.leader
     there = {member.id for member in members_in(node.members(), region)}
-    workers = [worker for id, worker in node.leader.scheduler.workers.items() if id in there]
-    leads = any(worker.is_near for worker in workers)
-    left = sum(len(worker.running) + len(worker.reserved) for worker in workers)
-    return DrainView(region, True, row.since, row.by, not leads and not left, leads, left, 0)
+    leads = leader.placing.ways.region == region
+    workers = [worker for id, worker in leader.scheduler.workers.items() if id in there]
+    left = sum(len(worker.running) for worker in workers)
+    is_counted = leader.takeover is None or not leader.takeover.awaited & there
+    waiting = leader.placing.waiting_for(region)
+    said = [
+        "the leader is still there" if leads else "the leader is elsewhere",
+        f"{_count(left, 'task')} left"
+        if is_counted
+        else "its nodes have yet to tell the new leader their tasks",
+    ]
+    if waiting:
+        said.append(f"{_count(waiting, 'step')} that can run nowhere else will wait until it is undrained")
+    is_done = is_counted and not leads and not left
+    return DrainView(region, True, row.since, row.by, is_done, leads, left, waiting, "; ".join(said))
+
+
+def _count(number: int, thing: str) -> str:
+    return f"{number or 'no'} {thing}{'s' * (number > 1)}"

@@ -10,9 +10,10 @@ from node.caller import who_asks
 from node.cluster.questions import Change, OnceKey, Question
 from node.coordinator.state.levels import REGIONS_LEVEL
 from node.coordinator.state.regions import Drill, drill_s_max, drill_s_min
-from node.errors import NotFound, Problem, RequestInvalid
+from node.errors import NotFound, Problem, RequestInvalid, Unavailable
 from node.features.regions import state
 from node.features.regions.draining import DrainView, drain_view
+from node.features.regions.drills.leading import conductor_of
 from node.features.regions.drills.viewing import DrillView, drill_view
 
 if TYPE_CHECKING:
@@ -70,9 +71,12 @@ class BeginDrill(Change[DrillView], frozen=True, tag=462):
         if not drill_s_min <= self.for_s <= drill_s_max:
             text = f"a drill lasts {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"
             raise RequestInvalid(text, problems=[Problem("for_s", text)])
-        command = state.BeginDrill(self.region, self.for_s, who_asks()[0], "", (), self.operation)
-        drill: Drill = await leader.propose(command)
-        return drill_view(leader, drill)
+        conductor = conductor_of(leader)
+        if conductor is None:
+            raise Unavailable("the node that leads is starting or stopping; ask again")
+        return drill_view(
+            leader, await conductor.begin(self.region, self.for_s, who_asks()[0], self.operation)
+        )
 
 
 class StopDrill(Change[DrillView], frozen=True, tag=463):

@@ -10,7 +10,7 @@ from node.coordinator.state.levels import REGIONS_LEVEL
 from node.coordinator.state.members import Member
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.regions import Drained, Drill, Outcome, members_in
+from node.coordinator.state.regions import Drained, Drill, Outcome, Writes, members_in
 from node.coordinator.state.state import State
 from node.sites import site_of
 from workflow.regions import regions_max
@@ -51,7 +51,7 @@ class DrainRegion(Command, frozen=True, tag=461):
 
 
 class BeginDrill(Command, frozen=True, tag=462):
-    """No write goes to a region any more, so that it can fall silent. The leader sees that `voters` survive it."""
+    """No write goes to a region any more, so that it can fall silent. `relied_on`: the voters that survive it."""
 
     feature_level = REGIONS_LEVEL
     region: str
@@ -59,6 +59,7 @@ class BeginDrill(Command, frozen=True, tag=462):
     by: str
     leader: str
     voters: tuple[str, ...]
+    relied_on: tuple[str, ...]
     operation: str
 
     def apply(self, at: Moment) -> Drill:
@@ -66,7 +67,7 @@ class BeginDrill(Command, frozen=True, tag=462):
         if (earlier := drill_of(at.state, self.operation)) is not None:
             return earlier
         check_drill(at.state, self.region)
-        there = members_in(at.state.membership.members.values(), self.region)
+        up = [member for member in at.state.membership.members.values() if member.up]
         last = regions.last_drill
         drill = Drill(
             number=1 if last is None else last.number + 1,
@@ -76,7 +77,9 @@ class BeginDrill(Command, frozen=True, tag=462):
             asked_at=at.now,
             leader_before=self.leader,
             voters_before=self.voters,
-            up_before=tuple(member.id for member in there if member.up),
+            up_before=tuple(member.id for member in members_in(up, self.region)),
+            relied_on=self.relied_on,
+            regions_before=tuple(sorted({site_of(member.labels).region for member in up} - {self.region})),
             operation=self.operation,
         )
         return regions.put_drill(drill)
@@ -104,39 +107,63 @@ class StopDrill(Command, frozen=True, tag=463):
         return Told("endDrill", self.region, "", True)
 
 
-class FallSilent(Own, frozen=True, tag=464):
-    """No write is left in the region of a drill: its nodes are told to fall silent. `tasks`: what they have."""
+class HoldWrites(Own, frozen=True, tag=468):
+    """Around a change of leader: see `Writes`."""
 
     feature_level = REGIONS_LEVEL
     number: int
-    tasks: int
+    writes: Writes
+
+    def apply(self, at: Moment) -> Drill:
+        drill = _running(at.state, self.number, "preparing", "returning")
+        if (drill.writes, self.writes) == ("free", "ended"):
+            raise Refusal("conflict", "writes were handed out meanwhile")
+        held_at = at.now if drill.writes == "free" else drill.held_at
+        return at.state.regions.put_drill(replace(drill, writes=self.writes, held_at=held_at))
+
+
+class FallSilent(Own, frozen=True, tag=464):
+    """No write would be left in doubt: the nodes of the region are told to fall silent."""
+
+    feature_level = REGIONS_LEVEL
+    number: int
 
     def apply(self, at: Moment) -> Drill:
         drill = _running(at.state, self.number, "preparing")
-        silent = replace(drill, phase="silent", silent_at=at.now, tasks_repeated=self.tasks)
-        return at.state.regions.put_drill(silent)
+        return at.state.regions.put_drill(replace(drill, phase="silent", silent_at=at.now))
 
 
 class NotePause(Own, frozen=True, tag=465):
-    """The cluster decides without the region of a drill, after so long. `took_over`: "" if the leader stayed."""
+    """The cluster decides again, after so long, and writes go on. `took_over`: "" if the leader stayed."""
 
     feature_level = REGIONS_LEVEL
     number: int
     pause_s: float
     took_over: str
-    tasks: int
 
     def apply(self, at: Moment) -> Drill:
         drill = _running(at.state, self.number, "silent", "returning")
         heir = at.state.membership.members.get(self.took_over)
         noted = replace(
             drill,
+            writes="free",
             pause_s=self.pause_s,
             took_over=self.took_over,
             took_over_region="" if heir is None else site_of(heir.labels).region,
-            tasks_repeated=self.tasks,
         )
         return at.state.regions.put_drill(noted)
+
+
+class NoteRepeated(Own, frozen=True, tag=469):
+    """So many tasks were lost with the region."""
+
+    feature_level = REGIONS_LEVEL
+    number: int
+    tasks: int
+
+    def apply(self, at: Moment) -> Drill:
+        drill = _running(at.state, self.number, "silent")
+        return at.state.regions.put_drill(replace(drill, tasks_repeated=self.tasks))
 
 
 class WindUpDrill(Own, frozen=True, tag=466):
@@ -161,7 +188,9 @@ class EndDrill(Own, frozen=True, tag=467):
 
     def apply(self, at: Moment) -> Drill:
         drill = _running(at.state, self.number, "returning")
-        ended = replace(drill, phase="ended", ended_at=at.now, not_as_before=self.not_as_before)
+        ended = replace(
+            drill, phase="ended", writes="free", ended_at=at.now, not_as_before=self.not_as_before
+        )
         return at.state.regions.put_drill(ended)
 
 
@@ -186,6 +215,10 @@ def check_drill(state: State, region: str) -> None:
     if state.regions.drill is not None:
         raise Refusal("conflict", f"only one drill runs at a time: {_runs(state.regions.drill)}")
     _check_others(state, region, "drilled")
+    if not any(member.up for member in members_in(state.membership.members.values(), region)):
+        raise Refusal(
+            "conflict", f"{region} cannot be drilled: none of its nodes is up, so it is lost already"
+        )
 
 
 def _check_others(state: State, region: str, done: str) -> None:
@@ -228,7 +261,7 @@ def _running(state: State, number: int, *phases: str) -> Drill:
 def _wound_up(at: Moment, drill: Drill, outcome: Outcome, reason: str) -> Drill:
     if drill.phase == "returning":
         return drill
-    drill = replace(drill, outcome=outcome, reason=reason)
+    drill = replace(drill, writes="free", outcome=outcome, reason=reason)
     if drill.phase == "preparing":
         return at.state.regions.put_drill(replace(drill, phase="ended", ended_at=at.now))
     return at.state.regions.put_drill(replace(drill, phase="returning", returned_at=at.now))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from node.coordinator.state.regions import Drill, Outcome, Phase
+from node.features.regions.drills.leading import conductor_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -39,4 +40,30 @@ class DrillView(Struct, frozen=True, array_like=True):
 def drill_view(node: Coordinator, drill: Drill) -> DrillView:
     """As this node knows it."""
     fields = {name: getattr(drill, name) for name in DrillView.__struct_fields__[:-1]}
-    return DrillView(**fields, detail=drill.reason)
+    fields["tasks_repeated"] = drill.tasks_repeated or 0
+    conductor = conductor_of(node)
+    waits_for = conductor.waits_for if conductor is not None and drill.phase != "ended" else ""
+    return DrillView(**fields, detail=detail(drill, waits_for))
+
+
+def detail(drill: Drill, waits_for: str = "") -> str:
+    """What is known of it, in words."""
+    said = [drill.reason] if drill.reason else []
+    if drill.took_over:
+        where = f" of {drill.took_over_region}" if drill.took_over_region else ""
+        said.append(f"nobody decided for {drill.pause_s:.1f} s, then {drill.took_over}{where} took over")
+    elif drill.pause_s is not None:
+        said.append("no pause: the leader stayed")
+    if drill.tasks_repeated is not None:
+        count = drill.tasks_repeated
+        said.append(f"{count or 'no'} {'tasks were' if count > 1 else 'task was'} repeated")
+    if waits_for:
+        said.append(f"it waits for {waits_for}")
+    if drill.writes != "free":
+        said.append("all writes wait while the leader changes")
+    if drill.phase == "ended" and drill.silent_at is not None:
+        said.extend(drill.not_as_before or ["all is as before"])
+    return "; ".join(said) or _PLAIN[drill.phase]
+
+
+_PLAIN: Final = {"preparing": "no write goes there any more", "silent": "its nodes fall silent"}

@@ -1,0 +1,87 @@
+"""What the leader of a drill says to the nodes of its region, and when such a node is silent. Pure.
+
+Without the region the others may have no majority left, and then nobody can commit an end. So silence is lent: a leader
+that a majority has just confirmed says "go on" each second, and a node that misses that word for `patience_s` speaks
+again by itself. It does so too when the drill's time is over by its own clock. Having spoken, it stays so for that
+drill, whatever it hears.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta, Struct
+
+from node.coordinator.state.regions import drill_s_max
+from node.worker.messages import TaskKey
+
+WORD_EVERY_S: Final = 1.0
+PATIENCE_S: Final = 4.0
+"""For the next word: three may be lost."""
+ELECTION_PATIENCE_S: Final = 10.0
+"""For the first word of the next leader, when the one that says this falls silent itself."""
+tasks_told_max: Final = 4096
+"""In one answer; a node that had more tells their number."""
+
+Kind = Literal["get_ready", "be_silent", "speak"]
+Why = Literal["", "told", "time", "no_word"]
+
+
+class Word(Struct, frozen=True, array_like=True):
+    """Of a leader."""
+
+    number: int  # of the drill
+    region: str
+    term: int
+    kind: Kind
+    left_s: Annotated[float, Meta(ge=0.0, le=drill_s_max)] = 0.0
+    patience_s: Annotated[float, Meta(ge=0.0, le=ELECTION_PATIENCE_S)] = 0.0
+    inside: tuple[str, ...] = ()  # the members of the region
+    wants_tasks: bool = False
+
+
+class Heard(Struct, frozen=True, array_like=True):
+    """A node's answer."""
+
+    is_silent: bool
+    why_not: Why = ""  # any more; "": it has not been
+    tasks: tuple[TaskKey, ...] = ()  # whose end no leader had taken when it fell silent
+    more_tasks: int = 0
+    linked: tuple[str, ...] = ()  # to "speak": the workers that would hear it at once, if it led
+
+
+@dataclass(slots=True)
+class Quiet:
+    """One node's side. Times are of its own monotonic clock."""
+
+    number: int = 0  # of the newest drill that it has heard of
+    is_silent: bool = False
+    why_not: Why = ""
+    _until: float = 0.0
+    _word_by: float = 0.0
+
+    def hear(self, word: Word, now: float) -> None:
+        """One of an earlier drill changes nothing."""
+        self.look(now)
+        if word.number < self.number:
+            return
+        if word.number > self.number:
+            self.number, self.is_silent, self.why_not = word.number, False, ""
+        if self.why_not:
+            return
+        if word.kind == "speak":
+            self.is_silent, self.why_not = False, "told"
+        elif word.kind == "be_silent":
+            self._until = min(self._until, now + word.left_s) if self.is_silent else now + word.left_s
+            self.is_silent, self._word_by = True, now + word.patience_s
+
+    @property
+    def speaks_at(self) -> float:
+        """While it is silent: unless it hears more."""
+        return min(self._until, self._word_by)
+
+    def look(self, now: float) -> None:
+        """Time has passed."""
+        if self.is_silent and now >= self.speaks_at:
+            self.is_silent, self.why_not = False, "time" if self._until <= self._word_by else "no_word"
