@@ -28,6 +28,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "task.Lead": _VOTER,
     "task.Welcome": _VOTER,
     "task.Refusal": _VOTER,
+    "task.Misplaced": _VOTER,
     "task.Tasks": _VOTER,
     "task.CancelAttempts": _VOTER,
     "task.GiveBack": _VOTER,

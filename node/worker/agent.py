@@ -39,6 +39,7 @@ from node.worker.session import (
     HeartbeatTaken,
     HeartbeatTakenFar,
     Lead,
+    Misplaced,
     Outcomes,
     OutcomesTaken,
     Refusal,
@@ -300,7 +301,7 @@ class WorkerAgent:
                     self._welcomed = self._accepted = True
                     self.welcome.set()
                     self._send_heartbeat()
-            case Refusal(is_misplaced=True) if self.on_misplaced is not None:
+            case Misplaced() if self.on_misplaced is not None:
                 self.on_misplaced(message.reason)
             case Refusal():
                 log.warning(

@@ -65,12 +65,11 @@ class Welcome(Struct, frozen=True, array_like=True, tag=2):
     epoch: int
 
 
-class Refusal(Struct, frozen=True, array_like=True, tag=3, omit_defaults=True):
+class Refusal(Struct, frozen=True, array_like=True, tag=3):
     """This node gets no tasks."""
 
     term: int
     reason: str
-    is_misplaced: bool = False  # the cluster does not have it where it says to stand: it ends
 
 
 class Tasks(Struct, frozen=True, array_like=True, tag=4):
@@ -129,6 +128,10 @@ class HeartbeatTakenFar(HeartbeatTaken, frozen=True, array_like=True, tag=10):
     longer_s: float = 0.0  # than a lease is otherwise; every leader waits for that (leader/leases.py)
 
 
+class Misplaced(Refusal, frozen=True, array_like=True, tag=11):
+    """The cluster does not have this node where it says to stand: it ends. From feature level 19 on."""
+
+
 class Report(Struct, frozen=True, array_like=True, tag=20):
     """Everything that a worker has. `accepted`: a leader has welcomed this session before."""
 
@@ -182,6 +185,7 @@ FromLeader = (
     | GiveBack
     | GiveUp
     | HeartbeatTakenFar
+    | Misplaced
 )
 FromWorker = Report | Outcomes | Heartbeat | TaskHeartbeats
 TaskMessage = FromLeader | FromWorker

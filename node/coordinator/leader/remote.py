@@ -46,6 +46,7 @@ from node.worker.session import (
     HeartbeatTaken,
     HeartbeatTakenFar,
     Lead,
+    Misplaced,
     Outcomes,
     OutcomesTaken,
     Refusal,
@@ -343,7 +344,7 @@ class RemoteWorkers:
                 "a node gets no tasks",
                 extra={"event": "coordinator.worker_refused", "worker_id": peer, "reason": reason},
             )
-        self._port.send(peer, Refusal(self._term, reason, is_misplaced))
+        self._port.send(peer, (Misplaced if is_misplaced else Refusal)(self._term, reason))
 
     def _attach(self, remote: _Remote) -> None:
         info = remote.report.info
