@@ -15,6 +15,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import cycle
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,8 @@ from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, survival_line
 from cli.output import err_console, note, out_console, plain_table
 from cli.processes import ending_with_this_process, log_line, log_tail, node_environment
 from cli.questions import IMPATIENT
+from node.site_file import remembered_site
+from node.sites import NOWHERE, Site
 from thaiyyal.client import ApiError, Client, ClientError
 from thaiyyal.cluster import Cluster, Member
 
@@ -55,6 +58,7 @@ class Child:
     directory: Path
     ports: Ports
     colour: str
+    site: Site = NOWHERE
     process: asyncio.subprocess.Process | None = None
     printed: int = 0  # bytes of the log that were shown with --verbose
     told: bool = False  # its end was reported
@@ -109,6 +113,20 @@ def make_children(directory: Path, nodes: int, api_port: int) -> list[Child]:
     return children
 
 
+def place_children(children: Sequence[Child], regions: Sequence[str], witness: str) -> None:
+    """Deal them out to `regions` in turn; with `witness` the last is one, there. What is not said is as it was the last
+    time. Raises SiteDamaged, OSError."""
+    for child in children:
+        child.site = remembered_site(child.directory) or NOWHERE
+    if witness:
+        chosen = next((child for child in children if child.site.is_witness), children[-1])
+        chosen.site = Site(witness, is_witness=True)
+    for child, region in zip(
+        (child for child in children if not child.site.is_witness), cycle(regions), strict=False
+    ):
+        child.site = Site(region)
+
+
 def _free_ports(taken: set[int], base: int) -> Ports:
     """`base` and the one after it, else those 10, 20 … above. Far below the ports that the system gives to outgoing
     connections: what is written down today is free tomorrow, too.
@@ -130,10 +148,19 @@ class Development:
     """The cluster of one `dev`: starts the nodes, tells of those that end, ends all."""
 
     def __init__(
-        self, children: Sequence[Child], workers: int, options: Sequence[str], *, verbose: bool
+        self,
+        children: Sequence[Child],
+        workers: int,
+        options: Sequence[str],
+        *,
+        for_steps: Sequence[str] = (),
+        verbose: bool,
     ) -> None:
+        """`options`: of every node; `for_steps`: of all but a witness."""
         self._children = list(children)
-        self._workers = {child.name for child in self._children[len(self._children) - workers :]}
+        working = [child.name for child in self._children if not child.site.is_witness]
+        self._workers = set(working[len(working) - workers :])
+        self._for_steps = list(for_steps)
         self._options = list(options)
         self._verbose = verbose
         self._stop = asyncio.Event()
@@ -226,6 +253,8 @@ class Development:
     def _command(self, child: Child) -> list[str]:
         command = [sys.executable, "-m", "cli.main", "start", "--data-dir", str(child.directory)]
         command += ["--api", child.api, "--cluster", child.cluster, *self._options]
+        command += ["--role", "witness"] if child.site.is_witness else self._for_steps
+        command += ["--region", child.site.region] if child.site.region else []
         others = [other.cluster for other in self._children if other is not child and other.started]
         if child is not self._children[0]:
             command += ["--join", ",".join(others[:3] or [self._children[0].cluster])]

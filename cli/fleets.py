@@ -50,11 +50,18 @@ class _Pause:
 
 class CommandFleet:
     """Workers that somebody else starts and ends: every node without a vote that takes the queue; with
-    `pool` those of that kind."""
+    `pool` those of that kind, with `region` those that stand there."""
 
     def __init__(
-        self, command: str, queue: str | None, members: Sequence[Member], *, pool: str | None = None
+        self,
+        command: str,
+        queue: str | None,
+        members: Sequence[Member],
+        *,
+        pool: str | None = None,
+        region: str = "",
     ) -> None:
+        self._region = region
         self._pool = pool
         self._command = command
         self._queue = queue
@@ -73,6 +80,7 @@ class CommandFleet:
             for member in members
             if member.role == "worker"
             and member.status != "down"
+            and self._region in ("", member.region)
             and (self._pool is None or member.labels.get(KIND_LABEL) == self._pool)
             and (self._queue is None or member.queues is None or self._queue in member.queues)
         ]
@@ -100,6 +108,8 @@ class CommandFleet:
         }
         if self._pool is not None:
             environment["THAIYYAL_POOL"] = self._pool
+        if self._region:
+            environment["THAIYYAL_REGION"] = self._region
         process = await asyncio.create_subprocess_shell(self._command, env=environment)
         status = await process.wait()
         if status:

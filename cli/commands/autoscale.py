@@ -12,6 +12,7 @@ CMD runs with
   THAIYYAL_DRAINED    ids of workers that have nothing left to do: end these
   THAIYYAL_ADDRESSES  their cluster addresses
   THAIYYAL_POOL       with --pool: the one that all this is about
+  THAIYYAL_REGION     with --region: that
 and again, later, when it fails. For example
   --exec 'kubectl scale deployment/worker --replicas=$THAIYYAL_WORKERS'
 """
@@ -34,6 +35,7 @@ from cli.first_process import live_as_child_of_process_1
 from cli.options import Duration, node_option
 from cli.output import note
 from cli.questions import IMPATIENT
+from cli.site_options import read_region
 from node.worker.scaling import Bounds
 from thaiyyal.client import Client
 from thaiyyal.cluster import Member
@@ -99,6 +101,12 @@ WORKERS_MAX: Final = 1000
     type=Duration(),
     help="With --pool: nodes that have not come for so long are asked of the next pool.",
 )
+@click.option(
+    "--region",
+    metavar="NAME",
+    callback=read_region,
+    help="Where its workers stand; with --exec those elsewhere are left alone.  [default: here the cluster's only one]",
+)
 @click.option("--queue", metavar="NAME", help="Go by the load of this queue.  [default: all work]")
 @click.option(
     "--slots",
@@ -126,6 +134,7 @@ def command(
     pool_labels: tuple[str, ...],
     pool_resources: tuple[str, ...],
     next_after: float,
+    region: str,
     queue: str | None,
     slots: int | None,
     grow_after: float,
@@ -156,9 +165,14 @@ def command(
     from cli.pool_options import read_pools
 
     stated = read_pools(pools, pool_labels, pool_resources, WORKERS_MAX)
-    where = _Where(command, slots if command is not None else slots or 1, data_dir, options)
+    if any(option.partition("=")[0] == "--region" for option in options):
+        raise click.UsageError(
+            "give --region to `autoscale` itself, before --: it has to know where its workers stand"
+        )
 
     def begin(members: Sequence[Member]) -> _Scaling:
+        there = region if region or command is not None else _only_region(members)
+        where = _Where(command, slots if command is not None else slots or 1, data_dir, options, there)
         if stated:
             return _with_pools(where, members, stated, bounds, next_after)
         fleet = where.fleet(members, queue)
@@ -168,6 +182,16 @@ def command(
     asyncio.run(_run(addresses, begin))
 
 
+def _only_region(members: Sequence[Member]) -> str:
+    """For processes of this machine; "" where no member names one. Raises click.UsageError."""
+    regions = sorted({member.region for member in members if member.region})
+    if len(regions) > 1:
+        raise click.UsageError(
+            f"the cluster has several regions ({', '.join(regions)}): say with --region NAME where this machine is"
+        )
+    return regions[0] if regions else ""
+
+
 class _Where(NamedTuple):
     """Where workers come from: the command, or this machine."""
 
@@ -175,6 +199,7 @@ class _Where(NamedTuple):
     slots: int | None
     data_dir: Path | None
     options: Sequence[str]
+    region: str
 
     def fleet(
         self, members: Sequence[Member], queue: str | None = None, pool: PoolOptions | None = None
@@ -182,12 +207,13 @@ class _Where(NamedTuple):
         from cli.fleets import CommandFleet, LocalFleet
 
         if self.command is not None:
-            return CommandFleet(self.command, queue, members, pool=pool.name if pool else None)
+            return CommandFleet(
+                self.command, queue, members, pool=pool.name if pool else None, region=self.region
+            )
+        options = [*(("--region", self.region) if self.region else ()), *self.options]
         if pool is None:
-            return LocalFleet(self.data_dir, self.slots or 1, self.options)
-        return LocalFleet(
-            self.data_dir, self.slots or 1, [*pool.start_options, *self.options], name=pool.name
-        )
+            return LocalFleet(self.data_dir, self.slots or 1, options)
+        return LocalFleet(self.data_dir, self.slots or 1, [*pool.start_options, *options], name=pool.name)
 
 
 def _with_pools(
@@ -206,7 +232,7 @@ def _with_pools(
             name=pool.name,
             bounds=replace(times, least=pool.least, most=pool.most),
             fleet=where.fleet(members, pool=pool),
-            shape=pool.shape(where.slots, has_no_other_labels=is_plain),
+            shape=replace(pool.shape(where.slots, has_no_other_labels=is_plain), region=where.region or None),
             is_described=bool(pool.labels or pool.resources) or where.command is None,
         )
         for pool in stated

@@ -34,28 +34,30 @@ command = Group()
     "--data-dir", type=click.Path(file_okay=False, path_type=Path), default=Path("thaiyyal-data"),
     show_default=True, help="Of the node that will have the certificate; made if need be.",
 )  # fmt: skip
-@click.option("--role", type=click.Choice(["voter", "worker"]), default="voter", show_default=True)
+@click.option("--role", type=click.Choice(["voter", "worker", "witness"]), default="voter", show_default=True)
 @click.option(
     "--out", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."),
     show_default=True, help="Where node.key and node.csr are written.",
 )  # fmt: skip
-def request_command(data_dir: Path, role: Literal["voter", "worker"], out: Path) -> None:
+def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path) -> None:
     """For a PKI of your own: make a key, and a request for its certificate that names the node and its role.
 
-    The PKI has to keep both names (subject alternative names, URI) and allow server and client authentication.
+    The PKI has to keep both names (subject alternative names, URI) and allow server and client authentication. A
+    witness has the certificate of a voter.
     """
     from node.identity.own_pki import write_request
     from node.process.founding import node_name
 
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        key, request = write_request(out, node_name(data_dir), role)
+        key, request = write_request(out, node_name(data_dir), "voter" if role == "witness" else role)
     except OSError as error:
         raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
     click.echo(f"{request}")
     note(
         f"have it signed, then: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))} --role {role} "
         f"--tls-cert node.crt --tls-key {shlex.quote(str(key))} --tls-ca ca.crt"
+        + (" --region REGION --join HOST:PORT --token TOKEN" if role == "witness" else "")
     )
 
 

@@ -13,12 +13,22 @@ from pathlib import Path
 import click
 
 from cli import exits
-from cli.dev_cluster import Development, make_children, nodes_max
+from cli.dev_cluster import Development, make_children, nodes_max, place_children
 from cli.first_process import live_as_child_of_process_1
 from cli.output import note
+from cli.site_options import read_region
+from node.site_file import SiteDamaged
+from workflow.regions import regions_max
 
 SECTION = "Run nodes"
 ORDER = 20
+
+
+def _regions(context: click.Context, parameter: click.Parameter, text: str | None) -> list[str]:
+    names = [name.strip() for name in text.split(",")] if text else []
+    if "" in names:
+        raise click.BadParameter(f"{text!r} has an empty name; write them as eu-west,us-east")
+    return [read_region(context, parameter, name) for name in names]
 
 
 @click.command()
@@ -29,6 +39,11 @@ ORDER = 20
     "--workers", type=click.IntRange(0, nodes_max - 1), default=0, show_default=True,
     help="So many of them run tasks only and never vote.",
 )  # fmt: skip
+@click.option(
+    "--regions", metavar="A,B", callback=_regions,
+    help="The nodes stand in these, in turn. Nothing is slower between them.",
+)  # fmt: skip
+@click.option("--witness", metavar="REGION", callback=read_region, help="The last node is a witness, there.")
 @click.option(
     "--data-dir", type=click.Path(file_okay=False, path_type=Path),
     help="Keep the cluster here and go on with it next time.  [default: a temporary directory, removed at the end]",
@@ -50,6 +65,8 @@ ORDER = 20
 def command(
     nodes: int,
     workers: int,
+    regions: list[str],
+    witness: str,
     data_dir: Path | None,
     keep: bool,
     slots: int,
@@ -62,20 +79,32 @@ def command(
     insecure: bool,
     verbose: bool,
 ) -> None:
+    if witness and (not regions or workers >= nodes - 1):
+        raise click.UsageError(
+            "--witness needs --regions for the others, of which one has to lead, such as: "
+            "--nodes 5 --regions eu,us --witness ap"
+        )
+    if len({*regions, witness} - {""}) > regions_max:
+        raise click.UsageError(f"a cluster has {regions_max} regions at most")
     if workers >= nodes:
         raise click.UsageError("one node at least has to vote: give fewer --workers than --nodes")
-    options = ["--slots", str(slots), "--log-format", "json"]
-    options += [part for module in modules for part in ("--load", module)]
+    for_steps = ["--slots", str(slots), *(part for module in modules for part in ("--load", module))]
+    for_steps += ["--secret-stores", str(secret_stores.absolute())] if secret_stores else []
+    options = ["--log-format", "json"]
     options += ["--allow-http"] * allow_http + ["--allow-localhost"] * allow_localhost
     options += ["--allow-private"] * allow_private + ["--insecure"] * insecure
-    options += ["--secret-stores", str(secret_stores.absolute())] if secret_stores else []
     temporary = data_dir is None
     directory = data_dir or Path(tempfile.mkdtemp(prefix="thaiyyal-dev-"))
     try:
         directory.mkdir(parents=True, exist_ok=True)
         children = make_children(directory, nodes, api_port)
+        place_children(children, regions, witness)
         live_as_child_of_process_1()
-        status = asyncio.run(Development(children, workers, options, verbose=verbose).run())
+        status = asyncio.run(
+            Development(children, workers, options, for_steps=for_steps, verbose=verbose).run()
+        )
+    except SiteDamaged as error:
+        raise exits.Stop(error.message, exits.DATA_UNUSABLE) from None
     except OSError as error:
         raise exits.Stop(
             f"{error.filename or directory}: {error.strerror or error}", exits.CANNOT_START

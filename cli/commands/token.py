@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -14,20 +14,28 @@ from cli.held import held_options
 from cli.options import Duration, Group, json_option, node_option
 from cli.output import age_text, note, print_json, print_table
 from cli.questions import ask
+from cli.site_options import read_region
+from node.sites import NOWHERE, Site
 from thaiyyal.client import Client
 from thaiyyal.cluster import Member, Token
 
 SECTION = "Operate a cluster"
 ORDER = 50
 
+_SOME_REGION: Final = "REGION"
+"""No region may be called so: a line that is pasted as it is gets an error, not a node in the wrong place."""
+
 command = Group()
 
 
 @command.command("create")
 @click.option(
-    "--role", type=click.Choice(["voter", "worker", "any"]), default="any", show_default=True,
-    help="What may join with it.",
+    "--role", type=click.Choice(["voter", "worker", "witness", "any"]), default="any", show_default=True,
+    help="What may join with it. A witness's is that of a voter.",
 )  # fmt: skip
+@click.option(
+    "--region", metavar="NAME", callback=read_region, help="For the line: where the new node stands."
+)
 @click.option(
     "--ttl", default="1h", show_default=True, type=Duration(days_max=366), help="How long it is good."
 )
@@ -40,19 +48,21 @@ command = Group()
 @node_option
 @json_option
 def create_command(
-    role: Any, ttl: float, uses: int, text: str, quiet: bool, addresses: list[str], as_json: bool
+    role: Any, region: str, ttl: float, uses: int, text: str, quiet: bool, addresses: list[str], as_json: bool
 ) -> None:
     """Make a join token and print the line that starts a node with it.
 
     Whoever has it can join: hand it over as you would a password.
     """
+    site = Site(region, is_witness=role == "witness")
+    role = "voter" if site.is_witness else role
 
     async def question(client: Client) -> tuple[Token, tuple[Member, ...]]:
         members = () if quiet else await client.cluster.members()
         return await client.cluster.create_token(role=role, ttl_s=ttl, uses=uses, note=text), members
 
     token, members = ask(addresses, question)
-    line = "" if quiet else start_line(token, members)
+    line = "" if quiet else start_line(token, members, site)
     if quiet:
         click.echo(token.text)
     elif as_json:
@@ -63,6 +73,9 @@ def create_command(
         note(
             f"good for {_left(token.expires_at)}, {several}; take it back with: thaiyyal-node token revoke {token.id}"
         )
+        if _SOME_REGION in line.split():
+            there = ", ".join(sorted({member.region for member in members if member.region})) or "none yet"
+            note(f"For {_SOME_REGION} write where the new node stands; the members' regions: {there}")
         if "--api" in line:
             note(
                 "The members listen on loopback, so only nodes of this machine can join; a directory and ports of its "
@@ -70,7 +83,7 @@ def create_command(
             )
 
 
-def start_line(token: Token, members: Sequence[Member]) -> str:
+def start_line(token: Token, members: Sequence[Member], site: Site = NOWHERE) -> str:
     """What to paste on the host of the new node. On one machine ports and directory must be its own."""
     live = [member for member in members if member.status == "up" and member.address]
     voters = [member for member in live if member.vote in ("leader", "voter")] or live
@@ -91,6 +104,10 @@ def start_line(token: Token, members: Sequence[Member]) -> str:
     parts += [f"--join {','.join(addresses) or 'HOST:7411'}", f"--token {token.text}"]
     if token.role == "worker":
         parts.append("--role worker")
+    if site.is_witness:
+        parts.append("--role witness")
+    if site != NOWHERE or any(member.region for member in members):
+        parts.append(f"--region {site.region or _SOME_REGION}")
     return " ".join(parts)
 
 

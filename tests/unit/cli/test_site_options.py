@@ -1,0 +1,168 @@
+"""--region, --home and --role witness: of `start`, and of the commands that print or run one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import click
+import pytest
+
+from cli.commands.autoscale import _only_region, _Where
+from cli.commands.token import start_line
+from cli.dev_cluster import Development, make_children, place_children
+from node.process.settings import NodeSettings
+from node.site_file import SITE_FILE, remember_site
+from node.sites import NOWHERE, Site
+from tests.unit.cli import test_cluster_commands
+from tests.unit.cli.conftest import Command
+from tests.unit.cli.test_autoscale import worker
+from tests.unit.cli.test_dev import BASE
+from tests.unit.cli.test_start_options import TOKEN, started  # noqa: F401 - a fixture
+
+JOIN = ("--join", "127.0.0.1:1", "--token", TOKEN)
+WITNESS = ("--role", "witness", "--region", "ap", *JOIN)
+DATA = Path("thaiyyal-data")
+
+pytestmark = pytest.mark.usefixtures("started")
+
+
+@pytest.fixture
+def last(request: pytest.FixtureRequest):
+    """Gives the settings of the newest start."""
+    settings: list[NodeSettings] = request.getfixturevalue("started")
+    return lambda: settings[-1]
+
+
+def has_been(site: Site, directory: Path = DATA) -> None:
+    (directory / "raft").mkdir(parents=True)
+    remember_site(directory, site)
+
+
+async def test_where_a_node_stands_is_told_beside_its_labels(command: Command, last, monkeypatch) -> None:
+    monkeypatch.setenv("THAIYYAL_REGION", "eu")
+    assert (await command("start", "--home", "us", "--labels", "region=mine")).status == 0
+    assert last().cluster.told_labels() == {"region": "mine", "=region": "eu", "=home": "us"}
+
+
+async def test_a_witness_is_a_voter_without_slots_and_needs_no_master_key(command: Command, last) -> None:
+    assert (await command("start", *WITNESS, "--encrypt-payloads", "--allow-http")).status == 0
+    assert (last().cluster.role, last().cluster.site, last().slots) == ("voter", Site("ap", True), 0)
+
+
+@pytest.mark.parametrize("site", [Site("eu"), Site("ap", is_witness=True)])
+async def test_without_the_options_a_node_is_what_it_was(command: Command, last, site: Site) -> None:
+    has_been(site)
+    assert (await command("start", "--home", "us")).status == 0
+    assert last().cluster.site == site._replace(home="us")
+
+
+async def test_what_a_first_start_that_failed_has_left_binds_nobody(command: Command, last) -> None:
+    DATA.mkdir()
+    remember_site(DATA, Site("typo", is_witness=True))
+    assert (await command("start", *JOIN)).status == 0
+    assert last().cluster.site == NOWHERE
+
+
+@pytest.mark.parametrize(
+    ("before", "options", "told"),
+    [
+        (None, ("--region", "EU West"), "such as eu-west"),
+        (None, ("--home", "eu"), "--home goes with --region"),
+        (None, ("--role", "witness", *JOIN), "needs --region"),
+        (None, ("--role", "witness", "--region", "ap"), "founds no cluster"),
+        (None, (*WITNESS, "--slots", "2", "--queues", "a"), "runs no steps: leave out --slots, --queues"),
+        (
+            None,
+            ("--region", "r" * 32, "--queues", ",".join(c * 60 for c in "abcdefg")),
+            "with --region and --home",
+        ),
+        (Site("eu"), ("--region", "us"), "stands in eu, and is started in us"),
+        (Site("ap"), WITNESS, "Start it without --role witness"),
+        (NOWHERE, WITNESS, "Start it without --role witness"),
+        (Site("ap", True), ("--role", "voter"), "Start it with --role witness"),
+        (Site("ap", True), ("--load", "mine"), "runs no steps: leave out --load"),
+    ],
+)
+async def test_what_cannot_be_is_refused_before_anything_changes(
+    command: Command, before: Site | None, options: tuple[str, ...], told: str
+) -> None:
+    if before is not None:
+        has_been(before)
+    files = all_files()
+    status, _, err = await command("start", *options)
+    assert (status, all_files()) == (2, files)
+    assert told in " ".join(err.split())
+
+
+def all_files() -> dict[Path, bytes]:
+    return {path: path.read_bytes() if path.is_file() else b"" for path in Path().rglob("*")}
+
+
+async def test_a_setting_that_a_witness_refuses_is_named_with_its_place(
+    command: Command, monkeypatch
+) -> None:
+    monkeypatch.setenv("THAIYYAL_SLOTS", "2")
+    assert "--slots (in the environment)" in (await command("start", *WITNESS)).err
+
+
+@pytest.mark.parametrize("content", [b"", b"[]", b'{"region": 5}', b'{"region": "EU"}', b"\xff", b"[" * 5000])
+async def test_a_damaged_file_of_the_site_is_told_with_what_it_should_have(
+    command: Command, content: bytes
+) -> None:
+    has_been(Site("eu"))
+    (DATA / SITE_FILE).write_bytes(content)
+    status, _, err = await command("start")
+    assert (status, "site.json is damaged" in err) == (6, True)
+
+
+def test_the_line_of_a_token_has_the_role_and_a_region_where_the_cluster_has_any() -> None:
+    token, plain = test_cluster_commands.TOKEN, [worker("a")]
+    placed = [replace(worker("a"), region="eu")]
+    assert "--region" not in start_line(token, plain)
+    assert start_line(token, placed).endswith(" --region REGION")
+    assert start_line(token, plain, Site("", True)).endswith(" --role witness --region REGION")
+    assert start_line(token, placed, Site("ap", True)).endswith(" --role witness --region ap")
+
+
+async def test_a_witness_asks_its_pki_for_the_certificate_of_a_voter(command: Command) -> None:
+    from cryptography import x509
+
+    status, _, err = await command("cert", "request", "--role", "witness")
+    assert (status, "--role witness" in err, "--region REGION" in err) == (0, True, True)
+    request = x509.load_pem_x509_csr(Path("node.csr").read_bytes())
+    assert "voter" in str(request.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+
+
+def test_dev_deals_its_nodes_out_to_regions_and_finds_them_there_the_next_time(tmp_path: Path) -> None:
+    def options(nodes: int, regions: list[str], witness: str) -> list[str]:
+        children = make_children(tmp_path, nodes, api_port=BASE)
+        place_children(children, regions, witness)
+        development = Development(children, 1, [], for_steps=["--slots", "1"], verbose=False)
+        lines = [development._command(child) for child in children]
+        for child in children:
+            if not child.directory.exists():
+                has_been(child.site, child.directory)
+        return [
+            " ".join(word for word in line[10:] if word != "--join" and ":" not in word) for line in lines
+        ]
+
+    first = options(4, ["eu", "us"], "ap")
+    assert first == [
+        "--slots 1 --region eu",
+        "--slots 1 --region us",
+        "--slots 1 --region eu --role worker",
+        "--role witness --region ap",
+    ]
+    assert options(4, [], "") == first
+    assert options(5, ["eu", "us"], "ap")[3] == first[3]
+
+
+def test_autoscale_starts_and_counts_the_workers_of_its_region(tmp_path: Path) -> None:
+    members = [replace(worker(id), region=region) for id, region in (("a", "eu"), ("b", "us"), ("c", "us"))]
+    assert (_only_region([worker("a")]), _only_region(members[1:])) == ("", "us")
+    with pytest.raises(click.UsageError, match=r"\(eu, us\): say with --region"):
+        _only_region(members)
+    assert _Where("true", None, None, (), "us").fleet(members).count == 2
+    assert _Where("true", None, None, (), "").fleet(members).count == 3
+    assert _Where(None, 1, tmp_path, (), "us").fleet(members)._options[-2:] == ["--region", "us"]
