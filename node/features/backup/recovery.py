@@ -2,14 +2,15 @@
 
 What this voter has in its log is kept, whether a majority had it or not. What only the lost voters had is gone: nobody
 can tell from here whether that was anything. The node leaves its old cluster: its membership, its keys and its
-certificate, so that nobody of that cluster can reach it, and it counts none of their votes.
+certificate, so that nobody of that cluster can reach it, and it counts none of their votes. It keeps its
+region. A witness becomes a full voter, as somebody has to lead.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -25,11 +26,17 @@ from node.errors import ThaiyyalError
 from node.features import schema
 from node.features.backup.in_doubt import batches, begun_again, lost_writes
 from node.features.backup.origin import cluster_left_by, origin
+from node.site_file import remember_site, remembered_site
+from node.sites import NOWHERE
 from raft.files import DirectoryLock
 from raft.offline import LogStatus, LogUnsuitable, OfflineLog
 
 _REASON: Final = "the cluster was recovered from one voter while the step may have been running"
 _SECURITY: Final = "security"
+_OF_WITNESS: Final = (
+    "a witness: it will lead and run steps, so start it without --role witness, and with the master key and the",
+    "    modules that the others had. It has kept no tables of analytics: they begin anew, with what its history has",
+)
 
 
 class RecoverRefused(ThaiyyalError):
@@ -53,6 +60,7 @@ class Report:
     executions_live: int
     writes_in_doubt: int  # attempts that may have run elsewhere; each ends as its outcome is unknown
     identity_kept_at: Path | None = None  # where the keys of the old cluster went
+    is_witness: bool = False
 
     def text(self) -> str:
         """For people: what is kept, what may be lost, what to do next."""
@@ -74,6 +82,7 @@ class Report:
                 "afterwards: start it without --join; every other node, workers too, joins it with an empty data",
                 "    directory and a new token;",
                 "    never start the old voters on their old directories: they would go on as the old cluster",
+                *(_OF_WITNESS if self.is_witness else ()),
             )
         )
 
@@ -121,10 +130,14 @@ async def _with_state(data_dir: Path, log: OfflineLog, *, change: bool) -> Repor
         log.replay(replica)
         status, state = log.status(), replica.state
         lost = lost_writes(state, _REASON)
+        site = remembered_site(data_dir) or NOWHERE
+        report = replace(_report(status, state, lost), is_witness=site.is_witness)
         if not change:
-            return _report(status, state, lost, None)
+            return report
         # First the keys: between the two steps the node may be nobody's, but never both clusters'.
         kept_at = _move_identity(data_dir)
+        if site.is_witness:
+            remember_site(data_dir, site._replace(is_witness=False))
         gone = sorted(
             {*status.config.voters, *status.config.learners, *state.membership.members} - {status.node_id}
         )
@@ -133,12 +146,12 @@ async def _with_state(data_dir: Path, log: OfflineLog, *, change: bool) -> Repor
         commands = [*lost, *begun_again(state), anew, *(c.RemoveMember(id) for id in gone)]
         first_record = origin(state, "recoverCluster", cluster_left_by(data_dir))
         log.become_single([*batches(state.now, commands), first_record])
-        return _report(status, state, lost, kept_at)
+        return replace(report, identity_kept_at=kept_at)
     finally:
         await stores.close()
 
 
-def _report(status: LogStatus, state: State, lost: list[c.Command], kept_at: Path | None) -> Report:
+def _report(status: LogStatus, state: State, lost: list[c.Command]) -> Report:
     return Report(
         node_id=status.node_id,
         term=status.term,
@@ -149,7 +162,6 @@ def _report(status: LogStatus, state: State, lost: list[c.Command], kept_at: Pat
         learners=tuple(sorted(status.config.learners)),
         executions_live=len(state.executions),
         writes_in_doubt=len(lost),
-        identity_kept_at=kept_at,
     )
 
 
