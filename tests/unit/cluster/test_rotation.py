@@ -93,3 +93,15 @@ def test_what_a_node_knew_that_was_cut_off_meanwhile_is_replaced_again() -> None
     ring = replace(Ring(K2, b"", K1), again=True)
     assert ring.finish().again
     assert not ring.finish().begin(name_of(b"k3")).again
+
+
+def test_a_witness_needs_no_key_of_the_new_ca_and_in_a_hurry_counts_while_a_region_is_lost() -> None:
+    trust = replace(STEADY, authority=STEADY.authority.begin(NEW))
+    ready, keyless = follows(trust), follows(trust)._replace(held=())
+    witness = seen("w", keyless)._replace(is_witness=True)
+    assert without_authority(trust, [*(seen(id, ready) for id in "abcd"), witness]) == []
+    two_away = [seen("a", ready), seen("b", ready), *(seen(id, keyless, up=False) for id in "cd")]
+    assert without_authority(trust, [*two_away, witness]) == ["c", "d"]
+    hurry = replace(trust, hurry=True)
+    assert without_authority(hurry, [*two_away, witness]) == []
+    assert without_authority(hurry, [*two_away, witness._replace(up=False)]) == ["c", "d"]
