@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import itertools
 import sys
 import time
@@ -199,6 +200,57 @@ def late_mark() -> None:
     b.Timekeeper._begin = begin
 
 
+def home_commit() -> None:
+    """What two voters have counts as committed: the leader's region does without the others."""
+    from raft import leading
+
+    leading.quorum_index = lambda matched: sorted(matched)[-min(len(matched), 2)]
+
+
+def long_lease() -> None:
+    """A worker that hears no leader goes on with its writes for a minute."""
+    from node.worker.agent import WorkerAgent
+
+    whole = WorkerAgent.__init__
+
+    def begin(self: Any, *arguments: Any, **options: Any) -> None:
+        whole(self, *arguments, **options)
+        self._settings = dataclasses.replace(self._settings, lease_s=60.0)
+
+    WorkerAgent.__init__ = begin  # type: ignore[method-assign]
+
+
+def anywhere() -> None:
+    """The region that a step asks for is passed over."""
+    from workflow import policy
+
+    policy.parse_place = lambda policy: {}
+
+
+def no_floor() -> None:
+    """A replica answers the readers of its region as it is, whatever they were told a moment ago."""
+    from node.cluster.near.reading import NearReads
+
+    NearReads._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
+
+
+def one_copy() -> None:
+    """A big value stays with the voter that took it, and the others fetch it only when somebody asks."""
+    from node.cluster.payloads.service import PayloadService
+
+    whole = PayloadService._push_to
+
+    async def push_to(self: Any, voter: str, *what: Any) -> None:
+        if voter == self._node_id:
+            await whole(self, voter, *what)
+
+    async def never(self: Any) -> None:
+        await asyncio.Event().wait()
+
+    PayloadService._push_to = push_to  # type: ignore[method-assign]
+    PayloadService.run = never  # type: ignore[method-assign]
+
+
 BREAKS: Final[dict[str, Callable[[], None]]] = {
     "early-timer": early_timer,
     "double-dispatch": double_dispatch,
@@ -212,6 +264,11 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
     "early-acknowledgement": early_acknowledgement,
     "wall-clock-lease": wall_clock_lease,
     "late-mark": late_mark,
+    "home-commit": home_commit,
+    "long-lease": long_lease,
+    "anywhere": anywhere,
+    "no-floor": no_floor,
+    "one-copy": one_copy,
 }
 
 

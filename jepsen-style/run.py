@@ -40,6 +40,7 @@ from workloads.history import History
 from workloads.membership import Membership
 from workloads.placed import Placed
 from workloads.queue import Queue
+from workloads.reads import Reads
 from workloads.register import Register
 from workloads.schedules import Schedules
 from workloads.signals import Signals
@@ -52,12 +53,14 @@ _KINDS: Final[tuple[type[Workload], ...]] = (
     Register, Executions, Effects, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
-OF_REGIONS: Final[dict[str, type[Workload]]] = {kind.name: kind for kind in (Values, Placed, Decisions)}
+OF_REGIONS: Final[dict[str, type[Workload]]] = {
+    kind.name: kind for kind in (Values, Placed, Reads, Decisions)
+}
 
 
 def workloads_for(layout: Layout | None) -> dict[str, type[Workload]]:
     """What `all` means."""
-    return WORKLOADS | (OF_REGIONS if layout else {})
+    return WORKLOADS | (OF_REGIONS if layout and len(layout.names) > 1 else {})
 
 
 def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
@@ -131,8 +134,8 @@ def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
         return arguments
     names = names_in(parser, "--workloads", arguments.workloads, [*WORKLOADS, *OF_REGIONS])
     if wrong := [name for name in names if name not in known]:
-        parser.error(f"--workloads {','.join(wrong)}: there must be regions, such as --regions 2,2,1")
-    arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if layout else names))
+        parser.error(f"--workloads {','.join(wrong)}: there must be several regions, such as --regions 2,2,1")
+    arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if Decisions.name in known else names))
     return arguments
 
 

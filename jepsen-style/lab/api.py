@@ -51,10 +51,11 @@ class Api:
         query: Mapping[str, str] | None = None,
         timeout_s: float = TIMEOUT_S,
         key: str = "",
+        answer_headers: dict[str, str] | None = None,
     ) -> Any:
         """The JSON of the answer. Raises ApiFailed when it certainly had no effect, Unknown.
 
-        What is sent twice under one `key` is one request.
+        What is sent twice under one `key` is one request. `answer_headers` gets them, by their names in small letters.
         """
         headers = {"Authorization": f"Bearer {self._token(node)}", "X-Thaiyyal-Tenant": self._tenant}
         if method in ("PUT", "DELETE"):
@@ -71,6 +72,8 @@ class Api:
                 headers=headers,
                 timeout=timeout,
             ) as response:
+                if answer_headers is not None:
+                    answer_headers |= {name.lower(): value for name, value in response.headers.items()}
                 content = await response.read()
                 answer = json.loads(content) if content else None
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:

@@ -83,7 +83,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     verdicts["logs"] = [
         f"there is a traceback in {path}: {found[-1500:]}"
         for path, begin in logs.items()
-        if (found := _traceback(path, begin))
+        if not stands_still and (found := _traceback(path, begin))  # else steps have lost their ledger
     ]
     figures = figures_of(events)
     figures["seen"] = {name: kind.seen(parts[name]) for name, kind in plan.workloads.items()}

@@ -118,6 +118,7 @@ def cluster(
         stack.callback(nodes.close)
         for node in (*nodes.all, nodes.spare):
             node.env["PYTHONPATH"] = f"{ROOT / 'jepsen-style' / 'steps'}:{ROOT}"
+            node.has_session = layout is not None
             if library is not None:
                 made.shims[node.host] = shim = Shim(library, directory / f"shim{node.host}")
                 node.env |= shim.env

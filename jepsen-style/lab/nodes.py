@@ -51,6 +51,9 @@ class Node:
         self.id = ""
         self.paused = False
         self.is_copy = False  # of a process that has imported its modules (tests/forks.py)
+        self.has_session = (
+            False  # where the kernel shares the cores by session, one that starts starves no other
+        )
         self.is_over = False  # a fault that was interrupted may still be about to start it
         self._network = network
         self.options = [*options, *(("--region", self.region) if self.region else ())]
@@ -79,7 +82,14 @@ class Node:
                 )
             else:
                 command = [*self._network.entering(self.host), *self._program, *words]
-                self.process = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=environment)
+                self.process = subprocess.Popen(
+                    command,
+                    cwd=ROOT,
+                    stdout=log,
+                    stderr=log,
+                    env=environment,
+                    start_new_session=self.has_session,
+                )
         self.paused = False
 
     @property
