@@ -20,6 +20,7 @@ import yaml
 from cli.commands.config import reference
 from tests.pods import image
 from tests.unit.deploy.queries import DEPLOY
+from tests.unit.deploy.test_regions import SITES, built
 from tests.unit.docs.permissions import routes
 
 API, CLUSTER = 7410, 7411
@@ -156,7 +157,8 @@ def test_one_service_of_the_compose_file_builds_the_image_for_all() -> None:
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed (Debian: systemd)"
 )
 @pytest.mark.parametrize(
-    ("drop_ins", "exposed"), [((), 20), (("runner-user.conf",), 30), (("walls.conf",), 31)]
+    ("drop_ins", "exposed"),
+    [((), 20), (("runner-user.conf",), 30), (("walls.conf",), 31), (("witness.conf",), 20)],
 )
 def test_systemd_accepts_the_unit_and_finds_little_exposed(
     tmp_path: Path, drop_ins: tuple[str, ...], exposed: int
@@ -186,7 +188,9 @@ def test_kubernetes_accepts_the_manifests(tmp_path: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         schema = json.loads(archive.read(f"{folder}/_definitions.json"))
     checked = 0
-    for file, found in manifests():
+    overlays = (*SITES, "first-node") if shutil.which("kubectl") else ()
+    of_sites = [(overlay, found) for overlay in overlays for found in built(overlay).values()]
+    for file, found in (*manifests(), *of_sites):
         group, _, version = found["apiVersion"].rpartition("/")
         if group == "keda.sh":
             jsonschema.validate(found["spec"], KEDA[found["kind"]])
@@ -198,13 +202,13 @@ def test_kubernetes_accepts_the_manifests(tmp_path: Path) -> None:
         problems = validator.iter_errors(found)
         assert [f"{file}: {problem.json_path}: {problem.message}" for problem in problems] == []
         checked += 1
-    assert checked == 5
+    assert checked == 5 + 4 * len(overlays)
 
 
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 def test_the_overlay_for_walls_changes_only_what_they_need() -> None:
-    built = subprocess.check_output(["kubectl", "kustomize", DEPLOY / "kubernetes" / "walled-workers"])
-    [found] = [each for each in yaml.safe_load_all(built) if each["kind"] == "Deployment"]
+    text = subprocess.check_output(["kubectl", "kustomize", DEPLOY / "kubernetes" / "walled-workers"])
+    [found] = [each for each in yaml.safe_load_all(text) if each["kind"] == "Deployment"]
     pod, before = found["spec"]["template"]["spec"], one("Deployment")["spec"]["template"]["spec"]
     assert pod["hostUsers"] is False
     assert pod["securityContext"]["runAsNonRoot"]
