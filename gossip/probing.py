@@ -1,7 +1,7 @@
 """One probe per period: direct, then indirect and by stream (SWIM, section 3.1), with nacks and local health
 (Lifeguard, section IV-A). Reads the table, never changes it: what a failed probe means is the core's to say.
 
-A member that stands elsewhere has its turn like any other, and its probe goes on in `far_probes.py`.
+The periods are for the members of our own place. Those that stand elsewhere take turns beside them: `far_probes.py`.
 """
 
 from __future__ import annotations
@@ -82,7 +82,9 @@ class Prober:
         "_counters",
         "_distance",
         "_doubted",
+        "_far_order",
         "_instance",
+        "_is_far_due",
         "_node_id",
         "_probe",
         "_relay_deadlines",
@@ -128,6 +130,8 @@ class Prober:
         self.far = FarProbes(settings, distance, self._ask_others)
         self.awareness = Awareness(settings.awareness_max)
         self.order = ProbeOrder(table, rng)
+        self._far_order = ProbeOrder(table, rng)  # who joins has its turn from the next pass on
+        self._is_far_due = False
         self.probe_at = math.inf
 
     @property
@@ -208,19 +212,33 @@ class Prober:
         ):  # the direct and the indirect probe have their time
             ends_at += self._settings.probe_period_s
         target, self._doubted = self._doubted, None
-        if target is None or not self._is_live_other(target):
+        if self._distance.is_spread:
+            target = self._take_turns(now, target, effects)
+        elif target is None or not self._is_live_other(target):
             target = self.order.next(self._is_live_other)
         if target is None:
             self._probe, self.probe_at = None, max(ends_at, self._rests_until)
             return
         self._probe = _Probe(target=target, seq=self.next_seq(), began_at=now, ends_at=ends_at)
-        if self._distance.place(target) is None:
-            self.probe_at = now + self._settings.probe_timeout_s
-            self._ping(target, self._probe.seq, effects, accused)
-            return
-        self._probe.acked = True  # the period waits for nothing
-        self.probe_at = max(ends_at, self._rests_until)
-        self._begin_far(now, target, effects)
+        self.probe_at = now + self._settings.probe_timeout_s
+        self._ping(target, self._probe.seq, effects, accused)
+
+    def _take_turns(self, now: float, doubted: NodeId | None, effects: list[Effect]) -> NodeId | None:
+        """The near member for this period. With every second one, or without one, a far member is probed."""
+        place = self._distance.place
+
+        def is_near(node_id: NodeId) -> bool:
+            return place(node_id) is None and self._is_live_other(node_id)
+
+        near = doubted if doubted is not None and is_near(doubted) else self.order.next(is_near)
+        self._is_far_due = near is None or not self._is_far_due
+        if self._is_far_due:
+            far = self._far_order.next(
+                lambda node_id: place(node_id) is not None and self._is_live_other(node_id)
+            )
+            if far is not None:
+                self._begin_far(now, far, effects)
+        return near
 
     def _begin_far(self, now: float, target: NodeId, effects: list[Effect]) -> None:
         if target not in self.far:
