@@ -6,6 +6,7 @@ python -m tests.sim.coordinator --schedules --seeds 1000  # with schedules, and 
 python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that remind, and faults of the leader
 python -m tests.sim.coordinator --prices --seeds 1000     # with steps that reserve, and a price list
 python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers, letters, breakpoints
+python -m tests.sim.coordinator --regions --seeds 1000    # over three regions, which are lost, cut off and drained
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 from tests.sim.coordinator.crowded_world import CrowdedWorld
 from tests.sim.coordinator.priced_world import PricedWorld
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
+from tests.sim.coordinator.spread_world import SpreadWorld
 
 
 def main() -> int:
@@ -36,6 +38,7 @@ def main() -> int:
     parser.add_argument("--questions", action="store_true")
     parser.add_argument("--prices", action="store_true")
     parser.add_argument("--crowds", action="store_true")
+    parser.add_argument("--regions", action="store_true")
     mutants = {mutant.name: mutant for mutant in MUTANTS}
     parser.add_argument(
         "--mutant", choices=mutants, metavar="NAME", help="break a rule of cluster_mutants.py"
@@ -43,6 +46,7 @@ def main() -> int:
     options = parser.parse_args()
     kind = ScheduledWorld if options.schedules else AskingWorld if options.questions else ClusterWorld
     kind = PricedWorld if options.prices else CrowdedWorld if options.crowds else kind
+    kind = SpreadWorld if options.regions else kind
     if not options.mutant:
         return play(options, kind)
     mutant = mutants[options.mutant]

@@ -54,6 +54,8 @@ class SimNet:
         self.cuts: set[tuple[str, str]] = set()
         self.calm = False
         self.slowness = 1.0
+        self.way_s: Callable[[str, str], float] = lambda sender, to: 0.0
+        """What a packet takes besides, between regions."""
         self.catch: tuple[int, Callable[[Link, str], None]] | None = None
         """What is done with the link that next carries a message with this tag on a task link, and its sender."""
         self.listen = listen
@@ -227,7 +229,9 @@ class SimNet:
         if (sender, to) in self.cuts or link.held[to]:
             link.held[to].append(item)
             return
-        self._at(self._next_at(link, to, self._delay()), self._arrive, link, to, item)
+        self._at(
+            self._next_at(link, to, self._delay() + self.way_s(sender, to)), self._arrive, link, to, item
+        )
 
     def _arrive(self, link: Link, to: str, item: list[bytes] | None) -> None:
         sender = link.peer_of[to]

@@ -1,0 +1,286 @@
+"""A leader whose workers stand in several regions: drains, drills, `why`, and what distance costs an execution."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.api.render import execution_json
+from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.leader.why import queue_views
+from node.coordinator.state.limits import Limits
+from node.coordinator.state.waited import waited_in
+from node.features.regions import state as rows
+from tests.unit.coordinator import dispatch_rig
+from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, stays, virtual
+from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
+from workflow import codec
+from workflow.messages import WAITED, ControlPlan, Task, Usage
+from workflow.policy import parse_policy
+from workflow.regions import REGION
+
+EAST = parse_policy({"region": "us-east"})
+PLANS = {
+    "read": chain(1),
+    "write": chain(1, effect="write"),
+    "east": chain(1, policy=EAST),
+    "east write": chain(1, effect="write", policy=EAST),
+    "slip": chain(1, policy=parse_policy({"region": "us-est"})),
+    "in time": chain(1, policy=parse_policy({"region": "mars", "schedule_to_start_s": 1})),
+    "wish": chain(1, policy=parse_policy({"prefer": ["us-east"]})),
+    "wished write": chain(1, effect="write", policy=parse_policy({"prefer": ["us-east"]})),
+}
+COMMIT_S = 0.04
+"""In the rig a packet takes as long as a commit, so a task's way is twice that."""
+
+
+class Ways:
+    """As measured at a voter in eu-west."""
+
+    region = "eu-west"
+    is_spread = True
+
+    def to_region(self, region: str) -> float:
+        return 0.0 if region == self.region else 2 * COMMIT_S
+
+    def way_s(self) -> float:
+        return COMMIT_S
+
+
+@contextlib.asynccontextmanager
+async def spread(
+    directory: Path, plans: dict[str, ControlPlan] = PLANS, **how: Any
+) -> AsyncIterator[Cluster]:
+    """Voters v1 and v2 in eu-west, of which the first leads, and the worker `east` in us-east."""
+    async with cluster_of(directory, plans, voters=2, **how) as cluster:
+        cluster.add_worker("east", labels={REGION: "us-east"}, connected=False)
+        await cluster.admit("east")
+        for id, node in cluster.nodes.items():
+            node.coordinator.leader.placing.ways = Ways()
+            node.info = replace(node.info, labels={REGION: "eu-west"})
+            node.restart()
+            cluster.connect(id)
+        cluster.connect("east")
+        for leader in ("v2", "v1"):
+            cluster.elect(leader)
+            await asyncio.sleep(0.1)
+        await cluster.until(lambda: all(cluster.remote.status_of(id) == "up" for id in cluster.all()))
+        await cluster.coordinator.raise_level()
+        yield cluster
+
+
+async def started(cluster: Cluster, plan: str) -> str:
+    id = await cluster.start(plan)
+    await asyncio.sleep(0.1)
+    return id
+
+
+async def why(cluster: Cluster, id: str) -> Any:
+    [reason] = (await cluster.coordinator.why(id)).reasons
+    assert REGION not in repr(reason)
+    return reason
+
+
+def finish(cluster: Cluster, name: str) -> None:
+    pool = cluster.all()[name].pool
+    for key in list(pool.frames):
+        pool.finish(key, done(PLANS["read"], 0))
+
+
+@virtual
+async def test_a_step_waits_for_its_region_while_other_nodes_are_free_and_why_says_so(tmp_path: Path) -> None:
+    async with spread(tmp_path, behave=stays) as cluster:
+        ids = [await started(cluster, "east") for _ in range(11)]
+        assert [cluster.where(id) for id in ids] == [["east"]] * 10 + [[]]
+        reason = await why(cluster, ids[-1])
+        assert (reason.code, reason.detail["region"]) == ("workers_full", "us-east")
+        assert reason.text.startswith("no node of region us-east is free")
+        assert "--region us-east" in reason.to_change
+
+        leader = cluster.coordinator.leader
+        assert queue_views(leader.state, leader.scheduler)[0].by_region == {"us-east": 1}
+        assert [view.by_region for view in leader.demand.views(0.0)] == [{"us-east": 1}] * 2
+        [shown] = cluster.remote.stats()["waiting_reasons"]
+        assert (shown["labels"], shown["region"], leader.placing.waiting_for("us-east")) == ({}, "us-east", 1)
+        assert cluster.where(await started(cluster, "wish")) in (["v1"], ["v2"])
+
+
+@virtual
+async def test_why_names_the_regions_that_there_are_and_one_that_is_away(tmp_path: Path) -> None:
+    async with spread(tmp_path, behave=stays) as cluster:
+        reason = await why(cluster, await started(cluster, "slip"))
+        assert (reason.code, reason.detail["regions"]) == ("no_region", ["eu-west", "us-east"])
+        assert "did you mean us-east?" in reason.to_change
+        late = await cluster.ended(await cluster.start("in time"))
+        assert late.error.message.endswith("takes queue 'default' in region mars")
+
+        write = await started(cluster, "east write")
+        cluster.workers["east"].restart()
+        assert (await cluster.ended(write)).error.code == "outcome_unknown"
+        id = await started(cluster, "east")
+        assert (await why(cluster, id)).code == "region_away"
+        cluster.connect("east")
+        await cluster.until(lambda: cluster.where(id) == ["east"])
+
+
+@virtual
+async def test_a_drained_region_ends_what_it_has_and_gets_no_more_whoever_leads(tmp_path: Path) -> None:
+    async with spread(tmp_path, behave=stays) as cluster:
+        running = await started(cluster, "east")
+        await cluster.coordinator.propose(rows.DrainRegion("us-east", True, "ada"))
+        required = await started(cluster, "east")
+        for leader in ("v1", "v2"):
+            if leader != cluster.leader:
+                cluster.elect(leader)
+            await asyncio.sleep(1)
+            assert cluster.where(await started(cluster, "wish")) in (["v1"], ["v2"])
+            reason = await why(cluster, required)
+            assert (reason.code, "drained by ada" in reason.text) == ("region_drained", True)
+            assert reason.to_change.startswith("thaiyyal-node regions undrain us-east")
+        finish(cluster, "east")
+        assert (await cluster.ended(running)).status == "completed"
+        await cluster.coordinator.propose(rows.DrainRegion("us-east", False, "ada"))
+        await asyncio.sleep(0.01)
+        assert cluster.where(required) == ["east"]
+
+
+async def drill(cluster: Cluster) -> None:
+    await cluster.coordinator.propose(rows.BeginDrill("us-east", 60.0, "ada", "v1", ("v1", "v2"), (), "once"))
+
+
+@pytest.mark.parametrize("write_window", [64, 0])
+@virtual
+async def test_a_drill_keeps_writes_out_of_its_region_also_those_that_waited(tmp_path, write_window) -> None:
+    async with spread(tmp_path, behave=stays, limits=Limits(write_window=write_window)) as cluster:
+        for _ in range(10):
+            await cluster.start("east")
+        waiting = await started(cluster, "east write")
+        await drill(cluster)
+        finish(cluster, "east")
+        assert cluster.where(await started(cluster, "east")) == ["east"], "reads go on"
+        assert cluster.where(await started(cluster, "wished write")) in (["v1"], ["v2"])
+        reason = await why(cluster, waiting)
+        assert (reason.code, "drill us-east --end" in reason.to_change) == ("region_drill", True)
+
+        await cluster.coordinator.propose(rows.HoldWrites(1, "ending"))
+        held = await started(cluster, "write")
+        assert "holds all writes for a moment" in (await why(cluster, held)).text
+        await cluster.coordinator.propose(rows.WindUpDrill(1, "called_off", "enough"))
+        if cluster.coordinator.state.regions.drill is not None:
+            await cluster.coordinator.propose(rows.EndDrill(1, ()))
+        await cluster.until(lambda: cluster.where(waiting) == ["east"] and cluster.where(held))
+
+
+@pytest.mark.parametrize("is_drill", [True, False])
+@virtual
+async def test_members_that_are_silent_for_a_drill_leave_no_write_in_doubt(tmp_path, is_drill) -> None:
+    async with spread(tmp_path, behave=stays) as cluster:
+        for _ in range(10):
+            await cluster.start("east")
+        waiting = await started(cluster, "east write")
+        if is_drill:
+            await drill(cluster)
+            await cluster.coordinator.propose(rows.FallSilent(1))
+        cluster.workers["east"].stop()
+        cluster.elect("v2")
+        await asyncio.sleep(5)
+        assert (await cluster.coordinator.get(waiting)).status == ("queued" if is_drill else "failed")
+
+
+# ---- what distance costs
+
+TEN = chain(10)
+WAITED_FOR = {
+    "ten commits": (TEN, 10),
+    "two tasks far away": (chain(2, policy=EAST), 2 * 3),
+    "the longest of three branches": (
+        make_plan([Seg(), Seg(after=[0]), Seg(after=[0], policy=EAST), Seg(after=[0]), Seg(after=[1, 2, 3])]),
+        1 + 3 + 1,
+    ),
+    "a wait": (make_plan([Seg(effect="wait")]), 2),
+    "rounds, two abreast": (make_plan([Seg(body=1), Seg(scope=1), Seg(scope=1, after=[1])]), 1 + 3 * 2 + 1),
+}
+
+
+def behaving(*plans: ControlPlan, child: str = "") -> Any:
+    def behave(task: Task) -> Any:
+        [plan] = [each for each in plans if each.hash == task.plan_hash]
+        segment = plan.segments[task.segment]
+        live = [edge.index for edge in plan.edges if edge.source_segment == task.segment]
+        result = done(plan, task.segment, live=live)
+        if task.resume is None and segment.effect == "wait":
+            result = waits(plan, task.segment, duration_s=5.0)
+            if child:
+                result = waits(plan, task.segment, "child", data=codec.encode({"workflow_id": child}))
+        elif task.resume is None and segment.body is not None:
+            result = spawns(plan, task.segment, [b"\x01"] * 6, at_once=2)
+        return replace(result, timings={}, usage=Usage(1, meters=(("sms", 1.0), (WAITED, 5e6))))
+
+    return behave
+
+
+async def waited_s(cluster: Cluster, id: str) -> float:
+    return float(json.loads(execution_json(await cluster.ended(id)))["waited_for_regions_s"])
+
+
+@pytest.mark.parametrize("name", WAITED_FOR)
+@virtual
+async def test_an_execution_tells_the_ways_along_its_longest_path(tmp_path, monkeypatch, name) -> None:
+    plan, commits = WAITED_FOR[name]
+    async with spread(tmp_path, {"plan": plan}, behave=behaving(plan)) as cluster:
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
+        assert await waited_s(cluster, await cluster.start()) == pytest.approx(commits * COMMIT_S, rel=0.01)
+
+
+@virtual
+async def test_rounds_that_are_summed_up_and_grants_count_too(tmp_path: Path, monkeypatch: Any) -> None:
+    (loop, commits), write = WAITED_FOR["rounds, two abreast"], PLANS["write"]
+    limits = Limits(journal_max=20, write_window=0)
+    plans = {"loop": loop, "write": write}
+    async with spread(tmp_path, plans, behave=behaving(loop, write), limits=limits) as cluster:
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
+        assert await waited_s(cluster, await cluster.start("loop")) == pytest.approx(commits * COMMIT_S)
+        assert await waited_s(cluster, await cluster.start("write")) == pytest.approx(2 * COMMIT_S, rel=0.01)
+
+
+@virtual
+async def test_what_a_child_has_waited_its_parent_has(tmp_path: Path, monkeypatch: Any) -> None:
+    parent = WAITED_FOR["a wait"][0]
+    plans = {"plan": parent, "ten": TEN}
+    async with spread(tmp_path, plans, behave=behaving(parent, TEN, child="ten")) as cluster:
+        await cluster.coordinator.register_workflow(workflow_id="ten", payload=b"ten")
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
+        assert await waited_s(cluster, await cluster.start()) == pytest.approx(12 * COMMIT_S, rel=0.01)
+
+
+@virtual
+async def test_the_wait_outlives_a_leader_is_alike_on_replicas_and_is_no_meter(tmp_path, monkeypatch) -> None:
+    async with spread(tmp_path, {"plan": TEN}, behave=behaving(TEN)) as cluster:
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
+        id = await cluster.start()
+        await asyncio.sleep(5.5 * COMMIT_S)
+        live = [node.coordinator.state.executions[id] for node in cluster.nodes.values()]
+        [so_far] = {waited_in(view_of(x, TEN, nobody_runs).usage) for x in live}
+        assert 0 < so_far < 10 * COMMIT_S * 1e6
+        cluster.elect("v2")
+        assert await waited_s(cluster, id) == pytest.approx(10 * COMMIT_S, rel=0.01)
+        shown = json.loads(execution_json(await cluster.coordinator.get(id, steps=True)))
+        assert shown["usage"]["meters"] == {"sms": 10}
+        assert [row.meters for row in cluster.coordinator.state.usage.rows.values()] == [{"sms": 10}]
+        assert "usage" not in json.loads(execution_json(await cluster.coordinator.get(id)))
+
+
+@virtual
+async def test_without_regions_nothing_is_told_whatever_a_runner_claims(tmp_path: Path) -> None:
+    async with cluster_of(tmp_path, {"plan": TEN}, workers=("w1",), behave=behaving(TEN)) as cluster:
+        await cluster.coordinator.raise_level()
+        view = await cluster.ended(await cluster.start())
+        assert (view.usage, b"regions" in execution_json(view)) == (None, False)
+        assert cluster.coordinator.leader.scheduler.spread is None

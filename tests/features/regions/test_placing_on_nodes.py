@@ -1,0 +1,78 @@
+"""Steps with a region on real nodes, and what the API, the client and the commands say of them."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster_process import eventually, running_cluster
+from tests.node_process import run_cli
+from tests.regions_rig import regions
+
+pytestmark = pytest.mark.timeout(240)
+
+MODULE = "tests.features.regions.placed_steps"
+STEPS = ("--slots", "1", "--load", MODULE)
+
+
+def chain(count: int, type: str = "glance", data: Any = None, **policy: Any) -> dict[str, Any]:
+    return {
+        "language": 2,
+        "policy": policy,
+        "nodes": [{"id": f"s{at}", "type": type, "data": data or {}} for at in range(count)],
+        "edges": [{"source": f"s{at}", "target": f"s{at + 1}"} for at in range(count - 1)],
+    }
+
+
+def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_free(tmp_path: Path) -> None:
+    options = (*STEPS, "--region", "eu-west")
+    with running_cluster(tmp_path, voters=1, options=options) as cluster, cluster.client() as client:
+        cluster.options = []
+        cluster.add("w0", options=(*STEPS, "--region", "us-east"))
+        cluster.wait_formed(voters=1, up=2)
+        node, gate = cluster.nodes["v0"], tmp_path / "go"
+
+        ids = [client.start(chain(1, "until", {"file": str(gate)}, region="us-east")).id for _ in range(9)]
+        assert {client.why(id)["reasons"][0]["detail"].get("worker") for id in ids[:8]} == {cluster.ids["w0"]}
+        assert "no node of region us-east is free" in run_cli("why", ids[-1], node=node).stdout
+        assert "1 (1 for us-east)" in run_cli("queues", "list", node=node).stdout
+        assert client.autoscale()["total"]["backlog_by_region"] == {"us-east": 1}
+        assert [(need["labels"], need["region"]) for need in client.autoscale_work()["needs"]] == [
+            ({}, "us-east")
+        ]
+        at_home = client.run(chain(2))
+        assert (at_home.final_output, at_home.waited_for_regions_s) == (2, None)
+        gate.touch()
+        assert {client.wait(id).status for id in ids} == {"completed"}
+
+        far = client.run(chain(2, prefer=["us-east"]))
+        assert far.waited_for_regions_s > 0
+        assert re.search(r"\nwaited +\d\.\d+ s for other regions\n", run_cli("get", far.id, node=node).stdout)
+        asked = client.graphql(f'{{ execution(id: "{far.id}") {{ waitedForRegionsS }} }}')
+        assert str(far.waited_for_regions_s) in str(asked)
+        bundle = tmp_path / "far.tnx"
+        assert run_cli("debug", far.id, "--export", str(bundle), node=node).returncode == 0
+        assert run_cli("replay", str(bundle), "--load", MODULE).returncode == 0
+
+        cluster.nodes["w0"].kill()
+        away = client.start(chain(1, region="us-east")).id
+        eventually(lambda: client.why(away)["reasons"][0]["code"] == "region_away", timeout_s=20, what="away")
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="five nodes in namespaces")
+def test_a_chain_of_ten_steps_waits_for_ten_commits_and_far_tasks_for_their_way_too(tmp_path: Path) -> None:
+    with regions(tmp_path, step_options=STEPS) as rig, rig.client(rig.leader()) as client:
+        for policy, least_s in (({}, 0.8), ({"region": "us-east"}, 1.6)):
+            client.run(chain(10, **policy))
+            ended = client.run(chain(10, **policy))
+            print(
+                f"{policy}: waited {ended.waited_for_regions_s} s from {ended.created_at} to {ended.finished_at}"
+            )
+            assert ended.waited_for_regions_s == pytest.approx(least_s, rel=0.15)
+        rig.lose("eu-west")
+        with rig.client(rig.leader(outside="eu-west")) as other:
+            assert other.get(ended.id).waited_for_regions_s == ended.waited_for_regions_s

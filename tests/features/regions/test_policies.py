@@ -1,0 +1,176 @@
+"""`region` and `prefer` of policies: what is read, refused and warned of, and where it ends up in a plan."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Any
+
+import jsonschema
+import pytest
+
+from node.errors import Conflict, Unavailable
+from node.features.checks.obstacles import Obstacles
+from node.features.checks.questions import Situation, Taker
+from node.features.migrations.bridge import bridge_of
+from node.features.optimizing.patches import patched, set_field
+from node.worker.means import Means
+from tests.level2_rig import level2
+from workflow.definition import LoadError
+from workflow.findings import findings
+from workflow.node_labels import stand_in
+from workflow.payload import load
+from workflow.placing import as_written
+from workflow.plan import Plan, compile_plan
+from workflow.policy_schema import limits_schema, policy_schema
+from workflow.regions import REGION
+from workflow.steps.registry import LEVEL1
+from workflow.trials.asked import Asked
+from workflow.trials.derive import derive
+from workflow.trials.drawing import Drawing
+from workflow.versions.difference import difference
+
+EAST, BOTH = {"region": "us-east"}, {"prefer": ["us-east", "eu-west"]}
+LEVELS = pytest.mark.parametrize("level", [1, 2])
+
+
+def flow(*policies: Any, whole: Any = None, level: int | None = 2) -> dict[str, Any]:
+    """Steps s0, s1 … in a row, each with its policy."""
+    return {
+        "language": level,
+        "policy": whole,
+        "nodes": [
+            {"id": f"s{at}", "type": "number", "data": {"value": 1}, "policy": policy}
+            for at, policy in enumerate(policies)
+        ],
+        "edges": [{"source": f"s{at}", "target": f"s{at + 1}"} for at in range(len(policies) - 1)],
+    }
+
+
+def plan_of(drawn: Any) -> Plan:
+    return compile_plan(load(drawn if isinstance(drawn, bytes) else json.dumps(drawn)))
+
+
+def places(plan: Plan) -> list[dict[str, Any]]:
+    written = [as_written(segment.policy.labels if segment.policy else {}) for segment in plan.segments]
+    return [{name: value for name, value in each.items() if value} for each in written]
+
+
+@LEVELS
+@pytest.mark.parametrize("written", [EAST, BOTH, {"prefer": ["a"], "labels": {"region": "mine"}}])
+def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: Any, level: int) -> None:
+    assert places(plan_of(flow(written, None, level=level))) == [written, {}]
+    assert places(plan_of(flow(None, whole=written, level=level))) == [written]
+    jsonschema.validate(written, policy_schema())
+    jsonschema.validate(written, limits_schema())
+
+
+@LEVELS
+@pytest.mark.parametrize(
+    ("written", "said"),
+    [
+        ({"region": "US East"}, "policy.region: 'US East' is no name of a region"),
+        ({"region": ""}, "is no name of a region"),
+        ({"region": "a" * 33}, "1 to 32 small letters"),
+        ({"region": 5}, "must be the name of one region"),
+        ({"region": ["a", "b"]}, 'for several write "prefer"'),
+        ({"prefer": "us-east"}, "policy.prefer: must be a list of 1 to 7 regions"),
+        ({"prefer": []}, "must be a list"),
+        ({"prefer": ["a", ["b"]]}, "must be a list"),
+        ({"prefer": list("abcdefgh")}, "must be a list"),
+        ({"prefer": {"zone": "a"}}, "a label is wished by"),
+        ({"prefer": ["a,b"]}, "is no name of a region"),
+        ({"prefer": ["a", "b", "a"]}, "names a twice"),
+        (EAST | BOTH, "policy.prefer: does not go with region"),
+    ],
+)
+def test_what_is_no_region_or_no_list_of_them_is_refused(written: Any, said: str, level: int) -> None:
+    for drawn in (flow(written, level=level), flow(None, whole=written, level=level)):
+        with pytest.raises(LoadError) as raised:
+            plan_of(drawn)
+        assert said in raised.value.problems[0].message
+    assert len(written) == 2 or not jsonschema.Draft202012Validator(policy_schema()).is_valid(written)
+
+
+@LEVELS
+def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires(level: int) -> None:
+    south = {"prefer": ["ap-south"]}
+    assert places(plan_of(flow(EAST, south, None, whole=BOTH, level=level))) == [EAST, south, BOTH]
+    assert places(plan_of(flow(EAST, whole=EAST, level=level))) == [EAST]
+    for name, other in (("region", {"region": "eu-west"}), ("prefer", south)):
+        with pytest.raises(LoadError) as raised:
+            plan_of(flow(other, whole=EAST, level=level))
+        [problem] = raised.value.problems
+        assert problem.path == f"nodes[0].policy.{name}"
+        assert "the whole workflow runs in us-east" in problem.message
+
+
+def test_a_payload_that_may_be_the_originals_is_warned_that_its_region_is_passed_over() -> None:
+    plan = plan_of(flow(None, whole=EAST, level=None))
+    assert places(plan) == [{}]
+    assert [each.path for each in findings(plan) if "passed over" in each.message] == ["policy.region"]
+    assert not [each for each in findings(plan_of(flow(None, whole=EAST, level=1))) if "policy" in each.path]
+
+
+def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_labels_do() -> None:
+    def segments(whole: Any) -> int:
+        drawn = flow(None, None, whole=whole, level=1)
+        drawn["nodes"][0]["type"] = "own"
+        registry = {**LEVEL1, "own": stand_in("own", "pure")}
+        return len(compile_plan(load(json.dumps(drawn), registry=registry, for_others=True)).segments)
+
+    assert [segments(whole) for whole in (None, EAST, {"labels": {"code": "1"}})] == [1, 1, 2]
+
+
+def test_an_execution_may_move_to_a_version_that_runs_a_step_elsewhere() -> None:
+    old, new = plan_of(flow(EAST)), plan_of(flow(BOTH))
+    assert {each.field for each in difference(flow(EAST), flow(BOTH))} == {"policy.region", "policy.prefer"}
+    assert bridge_of(old, new).changed == []
+
+
+@LEVELS
+def test_a_trial_runs_where_its_step_would(level: int) -> None:
+    for drawn in (flow(EAST, level=level), flow(None, whole=EAST, level=level)):
+        trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s0", "step").definition
+        assert REGION not in json.dumps(trial)
+        assert places(plan_of(trial))[-1] == EAST
+
+
+def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
+    changed = patched(json.dumps(flow(EAST)).encode(), [set_field("s0", "policy.timeout_s", 3)])
+    assert places(plan_of(changed)) == [EAST]
+
+
+@pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH, level=1)])
+async def test_below_feature_level_19_it_is_neither_started_nor_registered(drawn: Any) -> None:
+    async with level2(level=18) as it:
+        for attempt in (it.start(drawn), it.register("placed", drawn)):
+            with pytest.raises((Conflict, Unavailable), match=r"a policy has `\w+`; .*feature level 19"):
+                await attempt
+        assert not it.engine.state.definitions
+
+
+def checked(drawn: Any, *, rests: bool = False) -> Obstacles:
+    takers = [Taker("n0", None, {REGION: "eu-west"}, 0), Taker("n1", None, {REGION: "us-east"}, 0, rests)]
+    calm: Any = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False, "levels": {}}
+    situation = Situation(takers=takers, means=[Means()], leader=takers[0], level=19, **calm)
+    return Obstacles(plan_of(drawn), situation, names_nodes=True)
+
+
+def test_a_check_before_the_start_names_the_regions_that_there_are() -> None:
+    assert checked(flow(EAST, BOTH)).found == checked(flow(None, whole=EAST)).found == []
+    slip = {"region": "us-est"}
+    for drawn, path in (
+        (flow(slip), "nodes[0].policy.region"),
+        (flow(None, {}, whole=slip), "policy.region"),
+    ):
+        [found] = checked(drawn).found
+        assert (found.code, found.path) == ("no_region", path)
+        assert found.message == "no node stands in region us-est; the cluster has eu-west, us-east"
+        assert "did you mean us-east?" in found.advice
+    wished = checked(flow({"prefer": ["mars", "us-east"]}))
+    assert (wished.found, [each.path for each in wished.warnings]) == ([], ["nodes[0].policy.prefer"])
+    [found] = checked(flow(EAST), rests=True).found
+    assert (found.code, "regions undrain us-east" in found.advice) == ("workers_paused", True)
+    [found] = checked(flow(EAST | {"labels": {"zone": "a"}})).found
+    assert "--labels zone=a --region us-east" in found.advice
