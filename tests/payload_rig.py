@@ -15,7 +15,7 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.features import schema
 from node.values.references import CHUNK_BYTES
-from raft import Raft, RoleChanged
+from raft import Raft, RoleChanged, Settings
 from tests.cluster_rig import RAFT, Links, MemoryCalls
 
 SETTINGS = PayloadSettings(
@@ -77,7 +77,7 @@ class PayloadNode:
                 initial_voters=dict.fromkeys(voters or [], ""),
                 state_machine=coordinator.replica,
                 transport=self.rig.links.network.transport(),
-                settings=RAFT,
+                settings=self.rig.raft,
                 listener=self._on_event,
             )
             coordinator.attach_log(self.raft)
@@ -124,8 +124,9 @@ class PayloadNode:
 class PayloadRig:
     """The nodes by name."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, raft: Settings = RAFT) -> None:
         self.directory = directory
+        self.raft = raft
         self.links = Links()
         self.nodes: dict[str, PayloadNode] = {}
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from msgspec import json as msgspec_json
 
+from node.api.nearness import with_elsewhere
 from node.api.problems import problem_object
 from node.api.replies import StreamReply
 from node.api.server import Call
@@ -38,6 +39,7 @@ async def _counted(call: Call, events: AsyncGenerator[bytes, None]) -> AsyncIter
             async for event in events:
                 yield event
     except ThaiyyalError as error:
-        yield b"event: problem\ndata: %b\n\n" % msgspec_json.encode(problem_object(error))
+        problem = problem_object(with_elsewhere(error, call.node.watch.vicinity))
+        yield b"event: problem\ndata: %b\n\n" % msgspec_json.encode(problem)
     finally:
         call.server.counters.streams -= 1

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from node.api.authentication import Authenticator
 from node.api.issuer import Issuer
 from node.cluster.admin import ClusterAdmin
+from node.cluster.leader_watch import LeaderWatch
 from node.cluster.packages import Catalog
 from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
@@ -53,6 +54,7 @@ class ApiParts:
     level: Callable[[], int] = lambda: (
         LEVEL
     )  # the feature level of the cluster, as far as this node has heard
+    watch: LeaderWatch = field(default_factory=LeaderWatch)  # its `vicinity`, where there are several regions
     catalog: Catalog = field(default_factory=Catalog)  # of step packages
     tracer: Tracer | None = None
     judging: Judging | None = None  # rules and grants of tenants; None: there are none

@@ -24,6 +24,7 @@ class ListExecutions(Question[Page], frozen=True, kw_only=True):
 
     method = "engine.list"
     asked_by = "any node"
+    is_near = True
     status: str | None = None
     workflow: str | None = None
     tag: tuple[str, str] | None = None
@@ -51,6 +52,7 @@ class Permitted(Question[list[Permission]], frozen=True):
 
     method = "engine.permitted"
     asked_by = "any node"
+    is_near = True
 
     async def answer(self, leader: Coordinator) -> list[Permission]:
         caller = current_caller()
@@ -62,6 +64,7 @@ class GetWorkflow(Question[WorkflowView], frozen=True):
 
     method = "engine.workflow"
     asked_by = "any node"
+    is_near = True
     workflow_id: str
     version: Pin = None  # a label from feature level 10 on
 
@@ -74,6 +77,7 @@ class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True
 
     method = "engine.workflows"
     asked_by = "any node"
+    is_near = True
     limit: int = 100
     cursor: str | None = None
 

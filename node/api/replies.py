@@ -132,11 +132,11 @@ class StreamReply:
     `headers` are finished lines, as those of a Reply.
     """
 
-    __slots__ = ("_headers", "_parts", "_stall_timeout_s", "content_type", "keep_alive", "status")
+    __slots__ = ("_parts", "_stall_timeout_s", "content_type", "headers", "keep_alive", "status")
 
     def __init__(self, parts: AsyncIterator[bytes], *, content_type: str, headers: bytes = b"") -> None:
         self._parts = parts
-        self._headers = headers
+        self.headers = headers
         self.content_type = content_type
         self.keep_alive = False
         self._stall_timeout_s: float | None = None
@@ -167,7 +167,7 @@ class StreamReply:
                 f"HTTP/1.1 200 OK\r\nContent-Type: {self.content_type}\r\nCache-Control: no-store\r\n"
                 f"X-Accel-Buffering: no\r\nX-Content-Type-Options: nosniff\r\n"
                 f"X-Request-Id: {request.get('request_id', '')}\r\n{date_line().decode()}"
-                f"{self._headers.decode('latin-1')}"
+                f"{self.headers.decode('latin-1')}"
                 + ("" if self.keep_alive else "Connection: close\r\n")
                 + ("Transfer-Encoding: chunked\r\n\r\n" if chunked else "\r\n")
             ).encode("latin-1", "replace")

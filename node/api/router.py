@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
-from node.api.openapi.schema import Json
+from node.api.openapi.schema import Json, query
 from node.api.problems import ApiError
 from node.api.replies import AnyReply
 from node.rights.permissions import Permission
@@ -25,6 +25,18 @@ _NEEDLESS: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa
 
 FOUND: Final = "found"
 """Whatever looks it up for the caller judges it (node/coordinator/leader/rights.py)."""
+
+STRONG_QUERY: Final = query(
+    "consistency",
+    {"enum": ["strong", "linearizable"]},
+    "Ask the leader. Without it, in a cluster of several regions, a replica of this region answers.",
+)
+CONSISTENCY_QUERY: Final = query(
+    "consistency",
+    {"enum": ["strong", "linearizable", "stale"]},
+    "strong (or linearizable): ask the leader. stale: answer from the replica of the node that is asked, at once; "
+    "X-Applied-Index and X-Age-Seconds say how old.",
+)
 
 Handler = Callable[["Call"], Awaitable[AnyReply]]
 
@@ -84,6 +96,8 @@ class Route:
     """The same for a read that a console repeats: equal ones of one caller share records (presence.py)."""
     is_envelope: bool = False
     """It does nothing itself but carry calls of other routes, which are judged and recorded one by one."""
+    is_near: bool = False
+    """A replica of the region may answer what it reads (nearness.py). It takes the parameter `consistency`."""
     socket: Route | None = None
     """What takes its place for a request that opens a websocket."""
     method: str = field(init=False)
@@ -95,6 +109,8 @@ class Route:
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
         self.asks = str(self.permission)
+        if self.is_near and not {"consistency"} & {each["name"] for each in self.parameters}:
+            self.parameters = (*self.parameters, STRONG_QUERY)
 
     def __call__(self, handler: Handler) -> Route:
         """With its handler."""

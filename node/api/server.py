@@ -33,6 +33,7 @@ from node.api.counters import RequestCounters
 from node.api.entrance import Entrance
 from node.api.holding import Kept
 from node.api.judging import check
+from node.api.nearness import check_strong, tell_freshness, visit_of, with_elsewhere
 from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.presence import Presence
@@ -40,8 +41,9 @@ from node.api.problems import ApiError, invalid_query
 from node.api.rates import Rates
 from node.api.repeating import KeptRequest
 from node.api.replies import AnyReply, GoneReply, Reply, StreamReply
-from node.api.router import Route, Router
+from node.api.router import STRONG_QUERY, Route, Router
 from node.caller import Caller, acting_as, current_caller, set_caller
+from node.cluster.near.visit import Visit, visiting
 from node.cluster.payloads.masking import on_record
 from node.cluster.questions import A, Change, Question
 from node.errors import (
@@ -198,6 +200,8 @@ class Call:
                 raise invalid_query(name, f"is not a parameter of this route; {listed}")
             if name in values:
                 raise invalid_query(name, "is given twice")
+            if name == "consistency" and STRONG_QUERY in self.route.parameters:
+                check_strong(value)
             values[name] = value
         return values
 
@@ -397,16 +401,25 @@ class ApiServer:
         trace: RequestTrace | None = None
         is_held = False
         reply: AnyReply
+        vicinity = self.node.watch.vicinity
+        visit: Visit | None = None
+        outer = visiting.get() if vicinity is not None and inner is not None else None
         try:
+            route, parameters = self._route_of(request) if inner is None else (inner.route, inner.parameters)
+            if vicinity is not None:
+                visiting.set(visit := visit_of(request, route, outer, is_inner=inner is not None))
             if inner is None:
-                route, parameters = self._route_of(request)
                 caller, shown = await self.entrance.let_in(request, route, parameters)
             else:
-                route, parameters, shown = inner.route, inner.parameters, None
+                shown = None
                 set_caller(inner.caller)
                 caller = await self.entrance.permitted(inner.caller, route, parameters)
             trace = self._begin_trace(request, route)
+            if visit is not None:
+                visit.freshness = None  # that of logins and rights is not the answer's
             reply = await route.handler(Call(request, route, parameters, self, caller, shown))
+            if visit is not None:
+                tell_freshness(reply, visit, outer)
             if type(reply) is StreamReply and inner is None:
                 reply.bound(
                     partial(self.entrance.is_let_in, shown, route, parameters, request.headers),
@@ -417,7 +430,7 @@ class ApiServer:
             reply = await self._hold(request, route, parameters, error)
             is_held = reply.status < 400
         except ThaiyyalError as error:
-            reply = error_reply(without_frames(error), request.request_id)
+            reply = error_reply(with_elsewhere(without_frames(error), vicinity), request.request_id)
         except asyncio.CancelledError:  # the client has gone, or the server stops
             if inner is None:
                 self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
@@ -426,6 +439,8 @@ class ApiServer:
             reply = GoneReply()
         except Exception:
             reply = _fault(request.request_id, route)
+        if outer is not None:
+            visiting.set(outer)
         if inner is None:
             self.counters.count(route.path if route else "none", reply.status, time.monotonic() - started)
         report = report_of(request, route, parameters, reply) if route is not None and not is_held else None

@@ -10,8 +10,10 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from node.api.questions import ListExecutions
+from node.cluster.near.reading import unsure
+from node.cluster.near.visit import Visit, reads_near, visiting
 from node.cluster.questions import Ask
-from node.errors import NotFound
+from node.errors import NotFound, Unavailable
 
 if TYPE_CHECKING:
     from node.api.server import Call
@@ -38,7 +40,20 @@ async def execution_id_of(call: Call) -> str:
 async def whole_id(ask: Ask, given: str, *, stale: bool = False) -> str:
     """The id that is meant by a part; what can be none is returned as it is. Raises NotFound when none begins or ends
     so, and when several do."""
-    return given if _PART.fullmatch(given) is None else await _find(ask, given, stale=stale)
+    if _PART.fullmatch(given) is None:
+        return given
+    try:
+        return await _find(ask, given, stale=stale)
+    except NotFound as missing:
+        if stale or not reads_near():
+            raise
+        before = visiting.set(Visit())  # it may have been started in another region a moment ago
+        try:
+            return await _find(ask, given, stale=False)
+        except Unavailable as error:
+            raise unsure(missing, error) from None
+        finally:
+            visiting.reset(before)
 
 
 async def _find(ask: Ask, part: str, *, stale: bool) -> str:

@@ -14,6 +14,8 @@ from typing import Final
 
 from node.cluster.facts import CallFace
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.near.vicinity import Vicinity
+from node.cluster.near.visit import visiting
 from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 
 PAUSE_MIN_S: Final = 0.05
@@ -61,6 +63,26 @@ class Asker:
                 raise
             raise OutcomeUnknown(f"{leader} does not lead any more") from None
 
+    async def ask_near(self, method: str, payload: bytes) -> bytes | None:
+        """What a replica of this region answers to a read, in a cluster of several. None: ask the leader."""
+        vicinity = self._watch.vicinity
+        if vicinity is None:
+            return None
+        try:
+            return await vicinity.reads.ask(method, lambda: payload)
+        except ThaiyyalError:
+            return None
+
+    @property
+    def vicinity(self) -> Vicinity | None:
+        """See LeaderWatch."""
+        return self._watch.vicinity
+
+    def is_cut_off(self) -> bool:
+        """Does somebody wait for the running task, at a node that reaches no leader for its region's sake?"""
+        vicinity = self._watch.vicinity
+        return vicinity is not None and visiting.get() is not None and bool(vicinity.cut_off())
+
     async def ask(
         self,
         method: str,
@@ -81,14 +103,24 @@ class Asker:
         deadline = self._clock() + patience_s
         pause_s = PAUSE_MIN_S
         hint: str | None = None
+        unknown: OutcomeUnknown | None = None
         while True:
+            vicinity = self._watch.vicinity
+            if vicinity is not None and visiting.get() is None:
+                vicinity = None  # work in the background has its patience
+            if vicinity is not None:
+                try:
+                    await vicinity.wait_leader(max(deadline - self._clock(), 0.0))
+                except Unavailable as unreached:
+                    raise unknown or unreached from None
             left_s = deadline - self._clock()
             leader = hint or await self._watch.wait(max(left_s, 0.0))
             hint = None
             try:
                 call = self._ask_repeatable if repeatable else self._calls.call
                 timeout_s = max(min(left_s, try_s or TRY_TIMEOUT_S), PAUSE_MIN_S)
-                return await call(leader, method, payload, timeout_s=timeout_s)
+                asking = call(leader, method, payload, timeout_s=timeout_s)
+                return await (asking if vicinity is None else vicinity.unless_cut_off(asking))
             except final:
                 raise
             except NotLeader as error:
@@ -100,7 +132,7 @@ class Asker:
             except OutcomeUnknown as error:
                 if not repeatable:
                     raise
-                last = error
+                last = unknown = error
                 if once_unknown is not None:
                     once_unknown()
             wait_s = pause_s * (0.5 + self._rng.random() / 2)

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -17,6 +16,8 @@ import msgspec
 
 from node.caller import acting_as
 from node.cluster import wire
+from node.cluster.arrivals import Arrivals
+from node.cluster.event_pages import event_pages
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.once import Once
 from node.cluster.questions import COMMAND, Change, Kind, Question, answered, by_method, reader_of
@@ -36,10 +37,8 @@ from node.identity.node_roles import refusal
 from node.values.marking import MARKS_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
-_EVENTS_PAGE: Final = 500  # events in one chunk; some 50 kB
 _MANY_SLICE: Final = 8  # reads in one turn of the loop: about a millisecond
 _MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # of their answers together; the rest is asked for one by one
-_EVENTS_WAITING_MAX: Final = 1000  # gathered and not yet sent; then the gathering waits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,14 +97,16 @@ class EngineServer:
         self._tasks: dict[asyncio.Task[None], tuple[int, Callable[[], None]]] = {}
         """-> (the term in which it may have an effect, what to do when it has ended however)."""
         self.starts_total = 0
+        self.arrivals: Arrivals | None = None
         watch.add_listener(self._leader_changed)
         asked = by_method(questions)
         self._read_command = msgspec.msgpack.Decoder(wire.CommandCall[asked.pop(COMMAND)]).decode  # type: ignore[misc]
         self._readers = {method: reader_of(kinds) for method, kinds in asked.items()}
-        for method, read in self._readers.items():
-            calls.serve(method, self._answering(read))
-        for method, handler in self._handlers().items():
+        self._served = {method: self._answering(read) for method, read in self._readers.items()}
+        self._served |= self._handlers()
+        for method, handler in self._served.items():
             calls.serve(method, handler)
+        calls.serve(wire.INDEXED, self._indexed)
         calls.serve_stream(wire.EVENTS, self._events)
 
     def _handlers(self) -> dict[str, Callable[[str, bytes], Coroutine[Any, Any, bytes]]]:
@@ -183,6 +184,8 @@ class EngineServer:
     async def _start(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_start(payload)
         await self._check_office(call.term)
+        if self.arrivals is not None:
+            self.arrivals.passed_on(caller, len(call.requests))
         try:
             leave = self._coordinator.let_in(call.requests, 0.0 if call.in_doubt else call.wait_s)
         except Overloaded as error:
@@ -383,7 +386,9 @@ class EngineServer:
         """What has been in pages, then what comes, one by one; the empty list at the end of the execution."""
         call = wire.decode_events(payload)
         await self._check_office()
-        async with contextlib.aclosing(self._follow(call)) as pages:
+        async with contextlib.aclosing(
+            event_pages(self._coordinator, call.execution_id, call.after)
+        ) as pages:
             async for page in pages:
                 yield wire.encode(page)
         view = await self._coordinator.get(call.execution_id, stale=True, expects=False)
@@ -391,35 +396,16 @@ class EngineServer:
             nothing: list[ExecutionEvent] = []
             yield wire.encode(nothing)
 
-    async def _follow(self, call: wire.EventsCall) -> AsyncGenerator[list[ExecutionEvent], None]:
-        """The coordinator's events, those that are there together in one list."""
-        waiting: deque[ExecutionEvent] = deque()
-        changed = asyncio.Event()
-
-        async def gather() -> None:
-            source = self._coordinator.events(call.execution_id, after=call.after)
-            async with contextlib.aclosing(source):  # type: ignore[type-var]
-                async for event in source:
-                    waiting.append(event)
-                    changed.set()
-                    while len(waiting) >= _EVENTS_WAITING_MAX:
-                        taken.clear()
-                        await taken.wait()
-
-        taken = asyncio.Event()
-        gathering = asyncio.create_task(gather(), name="forward.events")
-        gathering.add_done_callback(lambda _: changed.set())
+    async def _indexed(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_indexed(payload)
+        if call.method not in self._served:
+            raise Unavailable(f"node {self._node_id} does not know {call.method[:100]}; upgrade it")
+        answer, error = b"", None
         try:
-            while waiting or not gathering.done():
-                await changed.wait()
-                changed.clear()
-                while waiting:
-                    yield [waiting.popleft() for _ in range(min(len(waiting), _EVENTS_PAGE))]
-                    taken.set()
-            gathering.result()
-        finally:
-            gathering.cancel()
-            await asyncio.wait({gathering})
+            answer = await self._served[call.method](caller, call.payload)
+        except (Conflict, NotFound) as refused:  # these tell of the state, too
+            error = wire.to_wire(refused)
+        return wire.encode(wire.IndexedAnswer(self._coordinator.replica.applied_index, answer, error))
 
     async def _stats(self, caller: str, payload: bytes) -> bytes:
         await self._check_office()

@@ -54,6 +54,11 @@ last `seq` that was passed on; a stream is complete only when the leader says so
 
 Without a leader a request waits up to `leader_wait_s`, counted anew in each term; then Unavailable, or OutcomeUnknown
 when an attempt may have had an effect.
+
+## Several regions
+
+Then `watch.vicinity` is there (`near/`): replicas of this region answer what a request may read near, and a request
+that waits for a leader ends as soon as this node is cut off.
 """
 
 from __future__ import annotations
@@ -65,13 +70,17 @@ import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
 from node.caller import Caller
 from node.cluster import wire
+from node.cluster.arrivals import Arrivals
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.near.reading import NearReads
+from node.cluster.near.visit import reads_near, visiting
 from node.cluster.questions import COMMAND, A, Change, Question, answer_reader, answered, once_key_of, written
 from node.cluster.together import Answer, Read, is_among_others, read_with_others, together
 from node.coordinator.coordinator import Coordinator
@@ -142,12 +151,15 @@ class _Tries:
     async def target(self) -> _Target:
         """Who is to be asked now. Raises Unavailable."""
         watch = self._engine.watch
-        if watch.leader_id is None:
+        if watch.leader_id is None or watch.vicinity is not None:
             left = self._settings.leader_wait_s
             if self._without_since is not None:
                 left = max(self._without_since + left - self._loop.time(), 0.0)
             try:
-                await watch.wait(left)
+                if watch.vicinity is not None and visiting.get() is not None:
+                    await watch.vicinity.wait_leader(left)
+                elif watch.leader_id is None:
+                    await watch.wait(left)
             except Unavailable as error:
                 raise self._given_up(error) from None
         self._begun_at = self._loop.time()
@@ -213,6 +225,7 @@ class ClusterEngine:
         self._level = level
         self.loop = asyncio.get_running_loop()
         self._under_way: dict[asyncio.Timeout, _Target] = {}
+        self.arrivals: Arrivals | None = None
         self._forwarded_total = 0
         self._repeated_total = 0
         self._moved_total = 0
@@ -233,6 +246,8 @@ class ClusterEngine:
 
     async def _attempt(self, target: _Target, work: Awaitable[T]) -> T:
         """Until it has ended or another leader is known; then OutcomeUnknown, and the work is cancelled."""
+        if self.watch.vicinity is not None and visiting.get() is not None:
+            work = self.watch.vicinity.unless_cut_off(work)
         moved = asyncio.Timeout(None)  # timeout() would look for the loop first, which is half of its price
         try:
             async with moved:
@@ -264,7 +279,7 @@ class ClusterEngine:
             target = await tries.target()
             self._forwarded_total += 1
             self._repeated_total += tries.in_doubt
-            call = self._calls.call(
+            call = (self._calls if self.watch.vicinity is None else self.watch.vicinity.reads).call(
                 target.id,
                 method,
                 payload(target.term, tries),
@@ -299,6 +314,23 @@ class ClusterEngine:
         payload = wire.encode(written(question))
         return decode(await self._unharmed(self._ask(question.method, lambda term, tries: payload, tries)))
 
+    async def _read_near(
+        self, reads: NearReads, method: str, asked: Callable[[float], object], thing: str, wait_s: float = 0.0
+    ) -> bytes:
+        """`asked`: the question, by what is left of the wait."""
+        self._check_room()
+        tries = _Tries(self, wait_s)
+
+        def payload(*_: object) -> bytes:
+            return wire.encode(asked(tries.wait_left()))
+
+        async def of_leader() -> bytes:
+            if not wait_s and is_among_others() and (answer := await read_with_others(method, payload())):
+                return answer
+            return await self._unharmed(self._ask(method, payload, tries))
+
+        return await reads.read(method, payload, of_leader, thing=thing, wait_s=wait_s)
+
     async def _unharmed(self, reading: Awaitable[bytes]) -> bytes:
         """A read has no outcome that could be unknown."""
         try:
@@ -316,9 +348,15 @@ class ClusterEngine:
                 level = self._local.replica.schema.level_of(question.__struct_config__.tag)
                 self._local.check_level(max(level, question.feature_level))
             answer: A = read(await self._command(self._as_own(question)))
+            if self.watch.vicinity is not None:
+                self.watch.vicinity.reads.changed(_thing_of(question))
             return answer
         if stale and self._local is not None:
             return await question.answer(self._local)
+        if (vicinity := self.watch.vicinity) is not None and question.is_near and reads_near():
+            asked, thing = written(question), _thing_of(question)
+            near: A = read(await self._read_near(vicinity.reads, question.method, lambda _: asked, thing))
+            return near
         return await self._read(question, read)
 
     def _as_own(self, change: Any) -> Any:
@@ -342,6 +380,8 @@ class ClusterEngine:
         self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
     ) -> builtins.list[ExecutionView | ThaiyyalError]:
         """See Engine."""
+        if self.arrivals is not None:
+            self.arrivals.here(len(requests))
         self._check_room()
         tries: _Tries | None = None
         results: builtins.list[ExecutionView | ThaiyyalError]
@@ -388,7 +428,7 @@ class ClusterEngine:
                 target = await tries.target()
                 self._forwarded_total += 1
                 self._repeated_total += tries.in_doubt
-                call = self._calls.call(
+                call = (self._calls if self.watch.vicinity is None else self.watch.vicinity.reads).call(
                     target.id,
                     wire.START,
                     payload(target.term, tries),
@@ -439,6 +479,11 @@ class ClusterEngine:
         local = self._local
         if stale and local is not None:
             return await local.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
+        if (vicinity := self.watch.vicinity) is not None and reads_near():
+            asking = partial(wire.GetCall, execution_id, steps)
+            return wire.decode_view(
+                await self._read_near(vicinity.reads, wire.GET, asking, execution_id, wait_s)
+            )
         self._check_room()
         if not wait_s and is_among_others():
             asked = wire.encode(wire.GetCall(execution_id, steps, 0.0))
@@ -471,6 +516,13 @@ class ClusterEngine:
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[ExecutionEvent]:
         """See Engine. Goes on at the next leader after the last event that was passed on."""
+        if (vicinity := self.watch.vicinity) is not None and reads_near():
+            async with contextlib.aclosing(vicinity.reads.events(execution_id, after)) as near:
+                async for found in near:
+                    if found is None:
+                        return
+                    after = found.seq
+                    yield found
         tries = _Tries(self)
         while True:
             target = await tries.target()
@@ -483,6 +535,8 @@ class ClusterEngine:
                     if chunk is None:
                         break
                     events = wire.decode_event_list(chunk)
+                    if self.watch.vicinity is not None:
+                        self.watch.vicinity.reads.doubt()
                     if not events:
                         return
                     tries = _Tries(self)  # it works: patience begins anew
@@ -540,19 +594,28 @@ class ClusterEngine:
         leader_id, term = self.watch.leader_id, self.watch.term
         if leader_id == self._node_id and self._local is not None and self._local.is_leading:
             return LeaderStats(leader_id=leader_id, term=term, stats=self._local.stats())
+        vicinity = self.watch.vicinity
+        if problem := (vicinity.cut_off() if vicinity is not None else ""):
+            return LeaderStats(leader_id=None, term=term, stats=None, problem=problem)
         if leader_id is None:
             problem = "no leader is known"
             return LeaderStats(leader_id=None, term=term, stats=None, problem=problem)
         try:
-            answer = await self._calls.call(
-                leader_id, wire.STATS, b"", timeout_s=self.settings.stats_timeout_s
+            timeout_s = self.settings.stats_timeout_s + (
+                0.0 if vicinity is None else vicinity.way_s(leader_id)
             )
+            answer = await self._calls.call(leader_id, wire.STATS, b"", timeout_s=timeout_s)
         except ThaiyyalError as error:
             return LeaderStats(leader_id=leader_id, term=term, stats=None, problem=error.message)
         return LeaderStats(leader_id=leader_id, term=term, stats=wire.decode_stats(answer))
 
 
 _NOT_ASKED: Final = Unavailable("nobody was asked")
+
+
+def _thing_of(question: Question[Any] | Change[Any]) -> str:
+    """The execution or the workflow that it is about; "": something else."""
+    return getattr(question, "execution_id", "") or getattr(question, "workflow_id", "") or ""
 
 
 async def _settled(pause: Awaitable[None], error: ThaiyyalError) -> None:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
+
+if TYPE_CHECKING:
+    from node.cluster.near.vicinity import Vicinity
 
 OnChange = Callable[[str | None, int], None]
 
@@ -16,6 +20,8 @@ class LeaderWatch:
     def __init__(self) -> None:
         self.leader_id: str | None = None
         self.term = 0
+        self.vicinity: Vicinity | None = None
+        """While this node knows of another region: what answers in the leader's place, and whether it is reached."""
         self._changed = asyncio.Event()
         self._listeners: list[OnChange] = []
 

@@ -63,6 +63,8 @@ class Question(Struct, Generic[A], frozen=True, array_like=True):
     asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
     is_bare: ClassVar[bool] = False
     """Its only field travels by itself, in no array."""
+    is_near: ClassVar[bool] = False
+    """Any replica answers it rightly. For a route that reads near, one of the asker's region does (near/reading.py)."""
 
     async def answer(self, leader: Coordinator) -> A:
         """At the leader, for `current_caller()`. What it raises the asker gets."""

@@ -128,7 +128,8 @@ class VaultRows:
 
     async def _fetch(self, tenant: str) -> None:
         self._fetched_at[tenant] = asyncio.get_running_loop().time()
-        answer = _decode_rows(await self._ask(ROWS, tenant.encode()))
+        near = await self._asker.ask_near(ROWS, tenant.encode()) if self._asker.is_cut_off() else None
+        answer = _decode_rows(near or await self._ask(ROWS, tenant.encode()))
         if answer.index >= self._fetched.get(tenant, _NOTHING)[0]:
             self._fetched[tenant] = answer.index, {(kind, name): row for kind, name, row in answer.rows}
             self._fetched_rules[tenant] = answer.rules
@@ -195,9 +196,13 @@ class VaultRows:
             await self.catch_up(call.tenant)
 
     async def _on_rows(self, caller: str, payload: bytes) -> bytes:
-        coordinator = self._leading()
-        await coordinator.read_barrier()
-        replica = coordinator.replica
+        await self._leading().read_barrier()
+        return await self.rows_here(payload)
+
+    async def rows_here(self, payload: bytes) -> bytes:
+        """As this replica has them; for a node of a region that is cut off, which has none."""
+        assert self._coordinator is not None, "served by nodes with a replica"
+        replica = self._coordinator.replica
         tenant = payload.decode()
         rows = [(kind, name, row) for (kind, name), row in replica.state.vault.of_tenant(tenant).items()]
         return _encode(RowsAnswer(replica.applied_index, rows, replica.state.rights.texts_for(tenant)))

@@ -43,6 +43,7 @@ GET: Final = "engine.get"
 MANY: Final = "engine.many"
 EVENTS: Final = "engine.events"
 STATS: Final = "engine.stats"
+INDEXED: Final = "engine.indexed"
 
 
 class Calls(Protocol):
@@ -124,10 +125,26 @@ class CommandCall(Struct, Generic[C], frozen=True, array_like=True):
     command: C
 
 
+class Indexed(Struct, frozen=True, array_like=True):
+    """Any other call of the engine, from feature level 19 on, by a node of a cluster of several regions."""
+
+    method: str
+    payload: bytes
+
+
+class IndexedAnswer(Struct, frozen=True, array_like=True):
+    """Its answer or its refusal, and how far the leader had applied the log then."""
+
+    applied_index: int
+    answer: bytes
+    error: WireError | None = None
+
+
 encode: Final = msgspec.msgpack.Encoder(enc_hook=str).encode
 decode_start: Final = msgspec.msgpack.Decoder(StartCall).decode
 decode_get: Final = msgspec.msgpack.Decoder(GetCall).decode
 decode_many: Final = msgspec.msgpack.Decoder(ManyCall).decode
+decode_indexed: Final = msgspec.msgpack.Decoder(Indexed).decode
 decode_events: Final = msgspec.msgpack.Decoder(EventsCall).decode
 
 decode_start_answers: Final = msgspec.msgpack.Decoder(list[StartAnswer]).decode

@@ -470,7 +470,10 @@ class Coordinator:
             raise node_error(error) from error
 
     def _is_running(self, key: AttemptKey) -> bool:
-        return self._leader.is_leading and self._leader.scheduler.is_running(key)
+        if self._leader.is_leading:
+            return self._leader.scheduler.is_running(key)
+        said = reading.said_to_run.get()
+        return said is not None and said(key)
 
     @property
     def storage_problem(self) -> str | None:

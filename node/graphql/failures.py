@@ -10,7 +10,7 @@ from graphql import GraphQLError, Node
 Json = dict[str, Any]
 
 _OF_PROBLEMS: Final = (
-    *("what_to_do", "limit", "retry_after_s", "leader_id", "problems"),
+    *("what_to_do", "limit", "retry_after_s", "leader_id", "elsewhere", "problems"),
     *("last_event", "exact_until", "position"),
 )
 _MESSAGE_CHARS_MAX: Final = 1000  # of graphql-core's, which quote what was sent

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from importlib.metadata import version
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from gossip import Address, NodeMeta
+from gossip.errors import MetaTooLarge
 from node.cluster.asking import Asker
 from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
@@ -102,8 +104,9 @@ class Links:
         self.neighbours.add_listener(self._neighbour_changed)
 
     def tell_api(self, address: str) -> None:
-        """To everybody: where the API of this node is."""
-        self.neighbours.set_meta(replace(self._meta, api_address=address))
+        """To everybody, once gossip runs: where the API of this node is. A region that is cut off names it."""
+        with contextlib.suppress(MetaTooLarge):  # beside so many labels; replicas know it all the same
+            self.neighbours.set_meta(replace(self._meta, api_address=address))
 
     def addresses(self) -> list[tuple[str, str]]:
         """For a node that joins: whom it may call."""

@@ -133,9 +133,10 @@ class Peer:
         place.tell_console()
         self._reason = "starting: looking for the other nodes"
         node.runners.agent.set_api_address(place.from_outside(self.cluster_address))
-        links.tell_api(place.from_outside(self.cluster_address))
         parts.run("gossip", links.neighbours.run())
         await links.neighbours.started
+        if settings.cluster.site.region:
+            links.tell_api(place.from_outside(self.cluster_address))
         if voter is not None:
             self._reason = "starting: reading the log"
             journal = await voter.open_log(settings, links.address, control=node.control, trust=node.trust)

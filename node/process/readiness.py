@@ -51,6 +51,8 @@ async def keep_advising(node: Assembly, not_ready: Callable[[], str]) -> None:
 def lacks(node: Assembly) -> str:
     """What keeps a node that has started from accepting starts; "" for nothing."""
     links = node.links
+    if links.watch.vicinity is not None and (cut_off := links.watch.vicinity.cut_off()):
+        return cut_off
     leader = links.watch.leader_id
     if leader is None:
         found = links.neighbours.join_error

@@ -27,6 +27,10 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "limit": {"type": "string", "description": "Of an overload: the bound that is full."},
             "retry_after_s": {"type": "number"},
             "leader_id": TEXT,
+            "elsewhere": {
+                **object_of({"region": TEXT, "addresses": {"type": "array", "items": TEXT}}),
+                "description": "Of a region that is cut off: one that takes changes, and the URLs of its nodes.",
+            },
             "last_event": {"type": "integer", "description": "The last event that can be shown; 0: none."},
             "exact_until": {
                 "type": ["integer", "null"],

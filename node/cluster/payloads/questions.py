@@ -71,6 +71,7 @@ class Unlock(Question[Unlocked], frozen=True, tag=3):
 
     method = "engine.marked"
     asked_by = "any node"
+    is_near = True
     tenant: str
     locks: list[Lock]
     recorded: list[Lock]

@@ -8,6 +8,9 @@ Storing a payload:
 From then on commands may name it. The other replicas fetch what they lack, so that soon all have everything; a node
 that joins does so before it counts (`is_complete`).
 
+In a cluster of several regions more copies than a majority may be waited for (spreading.py), and chunks are fetched
+once for a region (relaying.py).
+
 Each payload is of one tenant. Whoever asks for one names the tenant that it is for, and hears of another's what he
 hears of one that never was.
 
@@ -38,7 +41,9 @@ import msgspec
 from node.cluster.asking import Asker
 from node.cluster.payloads import wire
 from node.cluster.payloads.outbox import Outbox, remove_files
+from node.cluster.payloads.relaying import Relaying
 from node.cluster.payloads.sources import BytesSource, Source
+from node.cluster.payloads.spreading import is_worth_waiting
 from node.cluster.payloads.store import DISK_RESERVE_BYTES, ObjectDamaged, ObjectStore
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.payloads import PayloadView
@@ -66,6 +71,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+_VOTERS_ASKED_MAX: Final = 32
 _SILENT_S: Final = 60.0
 """A voter that gave no answer is asked last for so long: each try may wait seconds for its link."""
 
@@ -92,6 +98,10 @@ class PayloadSettings:
     """For one chunk there or back, or one answer of the leader."""
     window_chunks: int = 1
     """Of one transfer to or from one node at once."""
+    far_window_chunks: int = 4
+    """The same in a cluster of several regions, where each costs a round trip."""
+    spread_wait_s: float = 2.0
+    """There: for copies beyond a majority, and as long again as that has taken."""
     transfers_max: int = 4
     """Payloads of more than one chunk that are stored or fetched at once."""
     small_transfers_max: int = 32
@@ -171,6 +181,14 @@ class PayloadService:
         self._counts = {
             "stored": 0, "stored_bytes": 0, "known": 0, "fetched_bytes": 0, "deleted": 0, "damaged": 0,
         }  # fmt: skip
+        self._relaying = Relaying(
+            calls=calls,
+            here=self._object_here,
+            fetch=self._fetch_object,
+            keep=self._keep_relayed,
+            timeout_s=settings.call_timeout_s,
+        )
+        calls.serve(wire.RELAY, self._on_relay)
         if coordinator is not None:
             coordinator.on_payloads = self._table_changed
             coordinator.payloads_complete = self.is_complete
@@ -183,7 +201,7 @@ class PayloadService:
     async def close(self) -> None:
         """Transfers end where they are."""
         self._closed = True
-        tasks = [*self._storing.values(), *self._fetching.values()]
+        tasks = [*self._storing.values(), *self._fetching.values(), *self._relaying.under_way()]
         for task in tasks:
             task.cancel()
         if tasks:
@@ -286,9 +304,19 @@ class PayloadService:
         holders: set[str] = set()
         failures: list[ThaiyyalError] = []
         pending = set(pushes)
+        begun_at, until = self._loop.time(), None
         try:
-            while pending and len(holders) < needed:
-                done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            while pending:
+                if len(holders) >= needed:
+                    now = self._loop.time()
+                    until = until or 2 * now - begun_at + self.settings.spread_wait_s
+                    if now >= until or not self._wants_more(
+                        holders, [pushes[push] for push in pending], voters
+                    ):
+                        break
+                done, pending = await asyncio.wait(
+                    pending, timeout=until and until - self._loop.time(), return_when=asyncio.FIRST_COMPLETED
+                )
                 for push in done:
                     error = push.exception()
                     if error is None:
@@ -312,8 +340,26 @@ class PayloadService:
         reasons = "; ".join(sorted({failure.message for failure in failures})) or "there are no voters"
         raise Unavailable(f"{len(holders)} of {len(voters)} voters took the value: {reasons}")
 
+    def _wants_more(self, holders: set[str], coming: list[str], voters: list[str]) -> bool:
+        vicinity = self._asker.vicinity
+        if vicinity is None:
+            return False
+        regions = {voter: vicinity.region_of(voter) or "" for voter in voters}
+        return is_worth_waiting(holders, list(filter(vicinity.reaches, coming)), regions)
+
+    def _window(self) -> asyncio.Semaphore:
+        is_far = self._asker.vicinity is not None
+        return asyncio.Semaphore(self.settings.far_window_chunks if is_far else self.settings.window_chunks)
+
+    def _timeout_s(self, node: str) -> float:
+        """For one chunk there or back; those of one window share the way."""
+        vicinity, settings = self._asker.vicinity, self.settings
+        return settings.call_timeout_s + (
+            settings.far_window_chunks * vicinity.way_s(node) if vicinity else 0.0
+        )
+
     async def _push_to(self, voter: str, name: bytes, manifest: Manifest, source: Source) -> None:
-        window = asyncio.Semaphore(self.settings.window_chunks)
+        window = self._window()
 
         async def push(number: int) -> None:
             async with window:
@@ -321,8 +367,7 @@ class PayloadService:
                 if voter == self._node_id:
                     await self._take_chunk(name, chunk)
                 else:
-                    timeout_s = self.settings.call_timeout_s
-                    await self._calls.call(voter, wire.PUT, name + chunk, timeout_s=timeout_s)
+                    await self._calls.call(voter, wire.PUT, name + chunk, timeout_s=self._timeout_s(voter))
 
         await _all(push(number) for number in range(len(manifest.chunks)))
 
@@ -333,17 +378,24 @@ class PayloadService:
         for one that is another's and for one that never was."""
         found = self._look_here(name) if self._coordinator is not None else None
         if found is None or not found.view.stored or found.view.tenant != tenant:
-            found = wire.decode_looked(await self._ask_leader(wire.LOOK, name))
+            found = await self._look_elsewhere(name, tenant)
         if found.view.tenant != tenant:
             raise _not_stored(name)
         return found
+
+    async def _look_elsewhere(self, name: bytes, tenant: str) -> wire.Looked:
+        """What is stored never changes: a replica of this region that knows it is as good as the leader."""
+        told = await self._asker.ask_near(wire.LOOK, name)
+        if told is not None and (found := wire.decode_looked(told)).view.tenant == tenant:
+            return found
+        return wire.decode_looked(await self._ask_leader(wire.LOOK, name))
 
     async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes, None]:
         """The chunks of a payload of this tenant, from this disk or from others. Raises NotFound, Unavailable."""
         looked = await self.look(name, tenant)
         for digest in manifest_from(looked.manifest).chunks:
             chunk = await self._object_here(digest)
-            yield chunk if chunk is not None else await self._fetch_object(digest, looked.voters)
+            yield chunk if chunk is not None else await self._fetch_chunk(name, digest, looked.voters)
 
     async def use(self, names: Iterable[bytes], tenant: str) -> None:
         """These payloads of a tenant are on this disk, whole, when it returns, and stay until `done_with`. Raises
@@ -401,12 +453,13 @@ class PayloadService:
             voters = (await self.look(name, tenant)).voters
         if self._coordinator is None:
             await self._make_room(manifest.size)
-        window = asyncio.Semaphore(self.settings.window_chunks)
+        window = self._window()
 
         async def fetch(digest: bytes) -> None:
             async with window:
-                chunk = await self._fetch_object(digest, voters)
-                await self._in_thread(self.store.put, chunk)
+                chunk = await self._fetch_chunk(name, digest, voters)
+                if self._asker.vicinity is None or not self.store.verify(digest):  # a relay has kept it
+                    await self._in_thread(self.store.put, chunk)
 
         async with self._room(len(missing)):
             await _all(fetch(digest) for digest in missing)
@@ -422,16 +475,34 @@ class PayloadService:
             self._wake.set()
             return None
 
+    async def _fetch_chunk(self, name: bytes, digest: bytes, voters: list[str]) -> bytes:
+        vicinity = self._asker.vicinity
+        if vicinity is None:
+            return await self._fetch_object(digest, voters)
+        return await self._relaying.chunk(vicinity, wire.RelayCall(name, digest, voters))
+
+    async def _keep_relayed(self, name: bytes, chunk: bytes) -> None:
+        if self._node_id in self._voters():
+            await self._take_chunk(name, chunk)
+            return
+        if self._coordinator is None:
+            await self._make_room(len(chunk))
+        await self._in_thread(self.store.put, chunk)
+
     async def _fetch_object(self, digest: bytes, voters: list[str]) -> bytes:
-        """From any of them, last from those that gave no answer lately."""
+        """From the nearest of them; last from another region's witness, and from those that gave no answer lately."""
         others = [voter for voter in voters if voter != self._node_id]
         self._rng.shuffle(others)
+        if (vicinity := self._asker.vicinity) is not None:
+            others = vicinity.distances.nearest_first(others)
+            others.sort(key=lambda id: vicinity.is_witness(id) and vicinity.region_of(id) != vicinity.region)
+            others = list(filter(vicinity.reaches, others)) or ([] if vicinity.cut_off() else others)
         now = self._loop.time()
         others.sort(key=lambda voter: self._silent.get(voter, now) > now)
         failures: list[str] = []
         for voter in others:
             try:
-                data = await self._calls.call(voter, wire.GET, digest, timeout_s=self.settings.call_timeout_s)
+                data = await self._calls.call(voter, wire.GET, digest, timeout_s=self._timeout_s(voter))
             except ThaiyyalError as error:
                 failures.append(error.message)
                 if not isinstance(error, NotFound):
@@ -483,6 +554,10 @@ class PayloadService:
         assert self._coordinator is not None
         if not self._coordinator.is_leading:
             raise NotLeader("this node does not lead")
+        return await self.look_here(payload)
+
+    async def look_here(self, payload: bytes) -> bytes:
+        """What this replica knows of a stored payload, for another node. Raises NotFound."""
         found = self._look_here(payload)
         if found is None or not found.view.stored:
             raise _not_stored(payload)
@@ -526,6 +601,12 @@ class PayloadService:
         if data is None:
             raise NotFound(f"node {self._node_id} does not have this piece")
         return data
+
+    async def _on_relay(self, caller: str, payload: bytes) -> bytes:
+        call = _decoded(wire.decode_relay, payload)
+        if len(call.chunk) != HASH_BYTES or len(call.voters) > _VOTERS_ASKED_MAX:
+            raise RequestInvalid("this is no chunk of a payload, or these are not its voters")
+        return await self._relaying.as_relay(call)
 
     # ---- in the background ------------------------------------------------------------------------------------
 

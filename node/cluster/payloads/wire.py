@@ -15,6 +15,7 @@ STORED: Final = "payloads.stored"  # of the leader
 LOOK: Final = "payloads.look"  # of a node with a replica; the payload is a hash, the answer a Looked
 PUT: Final = "payloads.put"  # the payload's hash, then a chunk
 GET: Final = "payloads.get"  # an object's hash; the answer is the object
+RELAY: Final = "payloads.relay"  # of a node of the same region: a RelayCall; the answer is the chunk
 
 
 class PinCall(Struct, array_like=True, frozen=True):
@@ -50,9 +51,18 @@ class Looked(Struct, array_like=True, frozen=True):
     voters: list[str]
 
 
+class RelayCall(Struct, array_like=True, frozen=True):
+    """A chunk of a payload, which the node that is asked fetches from these voters if it has to, and keeps."""
+
+    hash: bytes
+    chunk: bytes
+    voters: list[str]
+
+
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_pin: Final = msgspec.msgpack.Decoder(PinCall).decode
 decode_pinned: Final = msgspec.msgpack.Decoder(Pinned).decode
 decode_stored: Final = msgspec.msgpack.Decoder(StoredCall).decode
 decode_view: Final = msgspec.msgpack.Decoder(PayloadView).decode
+decode_relay: Final = msgspec.msgpack.Decoder(RelayCall).decode
 decode_looked: Final = msgspec.msgpack.Decoder(Looked).decode

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextvars import ContextVar
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -14,7 +15,14 @@ from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, Page
 from node.coordinator.leader.calls import Call
 from node.coordinator.leader.expected import YOUNG_S, Range
-from node.coordinator.leader.views import nobody_runs, status_of, summary_from_history, summary_of, view_of
+from node.coordinator.leader.views import (
+    IsRunning,
+    nobody_runs,
+    status_of,
+    summary_from_history,
+    summary_of,
+    view_of,
+)
 from node.coordinator.state.effects import Accepted
 from node.coordinator.state.journal import Expansion
 from node.coordinator.state.state import Execution, decode_control, decode_execution
@@ -31,6 +39,9 @@ if TYPE_CHECKING:
 _NO_NUMBER: Final = 1 << 62
 _EVENTS_AT_ONCE: Final = 2000  # of a history, between two turns of the loop
 _LIST_SLICE: Final = 1000  # executions that a list looks at in one turn of the loop: about 3 ms
+
+said_to_run: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_said_to_run", default=None)
+"""For a read at a replica that does not lead: which attempts are with workers, by the leader's word."""
 
 
 def view(coordinator: Coordinator, x: Execution, *, steps: bool = False) -> ExecutionView:
@@ -330,10 +341,10 @@ async def live_or_ended(coordinator: Coordinator, execution_id: str) -> tuple[Ex
 
 
 async def events(
-    coordinator: Coordinator, execution_id: str, *, after: int = 0
+    coordinator: Coordinator, execution_id: str, *, after: int = 0, stale: bool = False
 ) -> AsyncIterator[ExecutionEvent]:
-    """See Engine."""
-    await coordinator.read_barrier()
+    """See Engine. `stale`: as this replica hears of them."""
+    await coordinator.read_barrier(stale=stale)
     x, plan = await coordinator.live_or_ended(execution_id)
     expansion = Expansion(plan)
     restores = coordinator._restores

@@ -42,22 +42,38 @@ async def healthz(call: Call) -> AnyReply:
     return Reply(b'{"status":"healthy"}\n')
 
 
-@Route("GET /readyz", "getReadyz", Permission.OPEN, {200: "Health", 503: "Health"})
+@Route(
+    "GET /readyz",
+    "getReadyz",
+    Permission.OPEN,
+    {200: "Health", 503: "Health"},
+    parameters=(
+        query("reads", {"enum": ["0", "1"]}, "1: 200 also in a region that is cut off and answers reads."),
+    ),
+)
 async def readyz(call: Call) -> AnyReply:
     """200 when starts are accepted.
 
     Here or through this node: a leader is known and answers.
     """
+    vicinity = call.node.watch.vicinity
+    if vicinity is not None and (reason := vicinity.cut_off()):
+        if not await vicinity.reads.can_answer():
+            return _not_ready(reason)
+        if call.request.rel_url.query.get("reads") in ("1", "true", ""):
+            return Reply(as_json({"status": "reads_only", "reason": reason}))
+        return _not_ready(reason, "reads_only")
     reason = call.node.ready()
     if not reason and isinstance(call.node.engine, Forwards):
         leader = await call.node.engine.leader_stats()
         if leader.problem:
             who = f"the leader ({leader.leader_id})" if leader.leader_id else "a leader"
             reason = f"{who} does not answer: {leader.problem}"
-    if reason:
-        body = as_json({"status": "not_ready", "reason": reason})
-        return Reply(body, status=503, headers=b"Retry-After: 1\r\n")
-    return Reply(b'{"status":"ready"}\n')
+    return _not_ready(reason) if reason else Reply(b'{"status":"ready"}\n')
+
+
+def _not_ready(reason: str, status: str = "not_ready") -> Reply:
+    return Reply(as_json({"status": status, "reason": reason}), status=503, headers=b"Retry-After: 1\r\n")
 
 
 @Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: "Status"})

@@ -64,7 +64,7 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
     share: _Share | UnsetType | None = UNSET
 
 
-@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"})
+@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"}, is_near=True)
 async def whoami(call: Call) -> AnyReply:
     """Who the caller is and what it may do.
 

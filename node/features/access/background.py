@@ -2,6 +2,8 @@
 
 A voter looks into its own replica; a node without one asks the leader, and remembers the answer for `remember_s`: so
 long a revoked token may still be taken there. What is not known here is asked for, too, since a replica may be behind.
+In a cluster of several regions a replica of its own region answers in the leader's place, for a request that reads
+near and while the region is cut off.
 
 Who may do what in which tenant is decided by the leader, by the caller that the request came from.
 """
@@ -14,6 +16,7 @@ import random
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Self, TypeVar
 
 import msgspec
@@ -26,9 +29,20 @@ from node.cluster.asking import Asker
 from node.cluster.background import Around, Part
 from node.cluster.facts import CallFace
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.near.replica import NearReplica
+from node.cluster.near.visit import reads_near
+from node.cluster.near.wire import decoded
 from node.coordinator.state.access import QUOTA_RUNS, Quota
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken, new_secret
-from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
+from node.errors import (
+    Forbidden,
+    NotFound,
+    NotLeader,
+    OutcomeUnknown,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+)
 from node.features.access.leader import Admitting
 from node.rights.permissions import ROLES, Permission, permits
 
@@ -79,7 +93,7 @@ class ApiAccess(Part):
     def of(cls, node: Around) -> Self:
         """See Part."""
         admitting = Admitting(node.coordinator) if node.coordinator is not None else None
-        return cls(calls=node.calls, watch=node.watch, admitting=admitting)
+        return cls(calls=node.calls, watch=node.watch, admitting=admitting, near=node.near)
 
     def __init__(
         self,
@@ -87,6 +101,7 @@ class ApiAccess(Part):
         calls: CallFace,
         watch: LeaderWatch,
         admitting: Admitting | None,
+        near: NearReplica | None = None,
         settings: AccessServiceSettings | None = None,
         clock: Callable[[], float] = clocks.elapsed,
         rng: random.Random | None = None,
@@ -97,11 +112,14 @@ class ApiAccess(Part):
         self._settings = settings or AccessServiceSettings()
         self._clock = clock
         self._asker = Asker(calls, watch, clock=clock, rng=rng)
-        self._remembered: OrderedDict[str, tuple[ApiToken | None, float]] = OrderedDict()
+        self._remembered: OrderedDict[tuple[str, bool], tuple[ApiToken | None, float]] = OrderedDict()
+        """By id, and whether a replica may have told it."""
         self._questions = (0.0, 0)  # (second, questions in it)
         self._used: dict[str, None] = {}
         if admitting is not None:
             self._serve(calls, admitting)
+            if near is not None:
+                near.serve("access.find", partial(_known_here, admitting))
 
     # ---- who is let in --------------------------------------------------------------------------------------------
 
@@ -112,19 +130,32 @@ class ApiAccess(Part):
             if token is not None or self._admitting.is_leading:
                 return token
         now = self._clock()
-        remembered = self._remembered.get(id)
+        is_near = self._watch.vicinity is not None and (reads_near() or self._asker.is_cut_off())
+        remembered = self._remembered.get((id, is_near))
         if remembered is not None and remembered[1] > now:
             return remembered[0]
         self._count_question(now)
         with acting_as(None):
-            found: ApiToken | None = await self._ask(
-                "find", _Find(id), ApiToken | None, self._settings.patience_s
-            )
-        self._remembered[id] = (found, now + self._settings.remember_s)
-        self._remembered.move_to_end(id)
+            found = await self._find(id, is_near=is_near)
+        self._remembered[id, is_near] = (found, now + self._settings.remember_s)
+        self._remembered.move_to_end((id, is_near))
         if len(self._remembered) > self._settings.remembered_max:
             self._remembered.popitem(last=False)
         return found
+
+    async def _find(self, id: str, *, is_near: bool) -> ApiToken | None:
+        """One that no replica knows may be new: only the leader says that there is none."""
+        found: ApiToken | None = None
+        if is_near and (told := await self._asker.ask_near("access.find", _encode(_Find(id)))):
+            found = msgspec.msgpack.decode(told, type=ApiToken | None)
+        try:
+            return found or await self._ask("find", _Find(id), ApiToken | None, self._settings.patience_s)
+        except (Unavailable, OutcomeUnknown) as error:
+            if self._watch.vicinity is None:
+                raise
+            if not is_near and self._asker.is_cut_off():  # it was not, when it began to ask
+                return await self._find(id, is_near=True)
+            raise Unavailable(f"this region cannot tell whether the token is good: {error.message}") from None
 
     def _count_question(self, now: float) -> None:
         second, count = self._questions
@@ -193,7 +224,8 @@ class ApiAccess(Part):
 
     async def revoke(self, id: str) -> None:
         """Raises NotFound."""
-        self._remembered.pop(id, None)
+        self._remembered.pop((id, False), None)
+        self._remembered.pop((id, True), None)
         second = False
 
         def note() -> None:
@@ -207,6 +239,8 @@ class ApiAccess(Part):
         except NotFound:
             if not second:
                 raise
+        if self._watch.vicinity is not None:
+            self._watch.vicinity.reads.doubt()
 
     async def quotas(self) -> dict[str, Quota]:
         """By tenant."""
@@ -276,6 +310,10 @@ class ApiAccess(Part):
         answer("used", _Used, used)
         answer("quotas", _Find, quotas)
         answer("set_quota", _SetQuota, set_quota)
+
+
+async def _known_here(admitting: Admitting, payload: bytes) -> bytes:
+    return _encode(admitting.known(decoded(payload, _Find).id))
 
 
 def check_tenant(tenant: str) -> None:

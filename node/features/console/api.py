@@ -83,6 +83,7 @@ async def asset(call: Call) -> AnyReply:
     problems=(429,),
     content="text/event-stream",
     thing="Some",
+    is_near=True,
 )
 async def changes(call: Call) -> AnyReply:
     """Server-sent events that say when something has changed, and every few seconds without: look again.

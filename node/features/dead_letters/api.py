@@ -111,6 +111,7 @@ _INPUTS_QUERY: Final = query("inputs", {"enum": ["0", "1"]}, "1 adds what the st
     parameters=(*_LETTER_QUERIES, LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def list_letters(call: Call) -> AnyReply:
     """Steps that failed for good and wait, newest first."""
@@ -130,6 +131,7 @@ async def list_letters(call: Call) -> AnyReply:
     parameters=(*_LETTER_QUERIES, LIMIT_QUERY),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def groups(call: Call) -> AnyReply:
     """Dead letters whose failures are alike, by fingerprint, largest group first."""
@@ -155,6 +157,7 @@ async def groups(call: Call) -> AnyReply:
     parameters=(_INPUTS_QUERY,),
     problems=(400, 404, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def get_letter(call: Call) -> AnyReply:
     """One dead letter."""

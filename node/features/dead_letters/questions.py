@@ -56,6 +56,7 @@ class ListLetters(Question[LetterPage], frozen=True, tag=1):
 
     method = "engine.letters"
     asked_by = "any node"
+    is_near = True
     filter: LetterFilter
     limit: int = 50
     cursor: str | None = None
@@ -80,6 +81,7 @@ class GroupLetters(Question[LetterGroups], frozen=True, tag=2):
 
     method = "engine.letters"
     asked_by = "any node"
+    is_near = True
     filter: LetterFilter
     limit: int = 100
 
@@ -118,6 +120,7 @@ class GetLetter(Question[LetterView], frozen=True, tag=3):
 
     method = "engine.letters"
     asked_by = "any node"
+    is_near = True
     id: str
     with_inputs: bool = False
 

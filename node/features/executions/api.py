@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.api.event_streams import event_stream
 from node.api.idempotency import key_as_sent
+from node.api.nearness import check_reach, is_stale, stale_lines
 from node.api.openapi.schema import ADDITIONS, CURSOR_QUERY, LIMIT_QUERY, TEXT, TIME, Json, query
 from node.api.problems import ApiError, invalid_query, problem_object
 from node.api.questions import ListExecutions
@@ -24,7 +25,7 @@ from node.api.render import (
     value_json,
 )
 from node.api.replies import AnyReply, Reply, as_json
-from node.api.router import FOUND, Route
+from node.api.router import CONSISTENCY_QUERY, FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
 from node.caller import acting_as, not_looking
@@ -59,11 +60,6 @@ WAIT_QUERY: Final = query(
     "wait_s",
     {"type": "number", "minimum": 0, "maximum": wait_s_max},
     "Wait so long for the end of the execution.",
-)
-CONSISTENCY_QUERY: Final = query(
-    "consistency",
-    {"enum": ["linearizable", "stale"]},
-    "Answer from the replica of the node that is asked, at once; X-Applied-Index and X-Age-Seconds say how old.",
 )
 KEY_HEADER: Final[Json] = {
     "name": "Idempotency-Key",
@@ -138,6 +134,7 @@ async def start_batch(call: Call) -> AnyReply:
     In order: an execution, or the problem of this one start. The batch is no transaction.
     """
     fields = await call.read(BatchBody)
+    check_reach(call)
     batch_key = key_as_sent(call, None)
     answers: list[ExecutionView | ThaiyyalError | None] = []
     requests: list[StartRequest] = []
@@ -173,31 +170,24 @@ async def start_batch(call: Call) -> AnyReply:
     ),
     problems=(400, 404, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def get_execution(call: Call) -> AnyReply:
     """One execution."""
     query = call.query()
     wait_s = query.number("wait_s")
-    stale = _is_stale(query)
+    stale = is_stale(query)
     execution_id, steps = await execution_id_of(call), query.flag("steps")
     if not query.flag("inputs") or call.node.level() < 8:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
-        return Reply(execution_json(view), headers=_freshness(call, stale))
+        return Reply(execution_json(view), headers=stale_lines(call, stale))
     if wait_s:
         with acting_as(replace(call.caller, wants_masks=True)):  # nothing of this answer is shown
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.ask(GetWithInputs(execution_id, steps), stale=stale)
     inputs = b"{}" if found.inputs is None else value_json(found.inputs)
     body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs)
-    return Reply(body, headers=_freshness(call, stale))
-
-
-def _freshness(call: Call, stale: bool) -> bytes:
-    """How far the replica was that a stale answer is from; nothing where the answer is fresh."""
-    freshness = call.node.engine.freshness() if stale else None
-    if freshness is None:
-        return b""
-    return b"X-Applied-Index: %d\r\nX-Age-Seconds: %.3f\r\n" % (freshness.applied_index, freshness.age_s)
+    return Reply(body, headers=stale_lines(call, stale))
 
 
 @Route(
@@ -219,11 +209,12 @@ def _freshness(call: Call, stale: bool) -> bytes:
     ),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def list_executions(call: Call) -> AnyReply:
     """Executions, newest first."""
     query = call.query()
-    stale = _is_stale(query)
+    stale = is_stale(query)
     status = query.get("status")
     if status is not None and status not in _STATUSES:
         raise invalid_query("status", f"{status[:50]!r} is not a status; there are {', '.join(_STATUSES)}")
@@ -242,7 +233,7 @@ async def list_executions(call: Call) -> AnyReply:
     if query.flag("cursors"):
         for line, item in zip(lines, page.items, strict=True):
             line["cursor"] = str(item.number) if item.number else None
-    return Reply(page_json("executions", lines, page.cursor), headers=_freshness(call, stale))
+    return Reply(page_json("executions", lines, page.cursor), headers=stale_lines(call, stale))
 
 
 @Route(
@@ -256,6 +247,7 @@ async def list_executions(call: Call) -> AnyReply:
     ),
     problems=(400, 404, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def history(call: Call) -> AnyReply:
     """Everything that happened to an execution.
@@ -289,6 +281,7 @@ async def history(call: Call) -> AnyReply:
     problems=(400, 404, 429, 503),
     content="text/event-stream",
     thing=FOUND,
+    is_near=True,
 )
 async def events(call: Call) -> AnyReply:
     """The same, live, as server-sent events; 204 when nothing will come any more.
@@ -333,14 +326,6 @@ async def _stream(call: Call, execution_id: str, after: int) -> AsyncGenerator[b
             await asyncio.wait({following})
         if hasattr(source, "aclose"):
             await source.aclose()
-
-
-def _is_stale(query: dict[str, str]) -> bool:
-    """`?consistency=stale`: from this node's replica as it is. Without it: linearizable."""
-    text = query.get("consistency", "linearizable")
-    if text not in ("linearizable", "stale"):
-        raise invalid_query("consistency", f"must be linearizable or stale, got {text[:50]!r}")
-    return text == "stale"
 
 
 def _tag(text: str | None) -> tuple[str, str] | None:

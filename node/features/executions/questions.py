@@ -26,6 +26,7 @@ class GetWithInputs(Question[WithInputs], frozen=True):
 
     method = "engine.inputs"
     asked_by = "any node"
+    is_near = True
     execution_id: str
     steps: bool = False
 
@@ -39,6 +40,7 @@ class GetHistory(Question[list[ExecutionEvent]], frozen=True):
 
     method = "engine.history"
     asked_by = "any node"
+    is_near = True
     execution_id: str
     after: int = 0
     limit: int = 1000

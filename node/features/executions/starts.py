@@ -26,6 +26,7 @@ from node.api.problems import ApiError, invalid_value
 from node.api.server import ApiServer, Call
 from node.api.workflow_names import VersionOrLabel, WorkflowName, check_labels
 from node.caller import Caller
+from node.cluster.near.visit import Visit, visiting
 from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
@@ -209,6 +210,8 @@ class StartBatcher:
 async def _start(
     server: ApiServer, requests: list[StartRequest], answers: list[asyncio.Future[ExecutionView]]
 ) -> None:
+    if server.node.watch.vicinity is not None:
+        visiting.set(Visit())  # their clients wait
     try:
         results = await server.node.engine.start(requests)
     except BaseException as error:

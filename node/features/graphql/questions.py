@@ -48,6 +48,7 @@ class GetDocument(Question[Document], frozen=True, tag=1):
 
     method = _METHOD
     asked_by = "any node"
+    is_near = True
     tenant: str
     id: str
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from hashlib import sha256
 from typing import Annotated, Any, Final
 
@@ -12,6 +13,7 @@ from msgspec.structs import asdict, replace
 from node.api.bodies import AnyValue, ShortText, encoded_value, reader_of
 from node.api.idempotency import idempotency_key_of
 from node.api.marked_bodies import MarkedBody
+from node.api.nearness import is_stale, stale_lines
 from node.api.openapi.schema import (
     ADDITIONS,
     ANY,
@@ -28,8 +30,10 @@ from node.api.openapi.schema import (
 from node.api.problems import ApiError, invalid_value
 from node.api.render import time_text, value_json
 from node.api.replies import AnyReply, Reply
-from node.api.router import Route
+from node.api.router import CONSISTENCY_QUERY, Route
 from node.api.server import Call
+from node.cluster.questions import A, Question
+from node.errors import NotLeader
 from node.features.kv.marking import ClassNames, Subjects, classes_of, new_row
 from node.features.kv.questions import DeleteKv, GetKv, KvView, ListKv, PutKv, PutMarkedKv
 from node.rights.permissions import Permission
@@ -61,11 +65,26 @@ _IF_REVISION: Final = query(
 )
 
 
-@Route("GET /v1/kv/{key}", "getValue", Permission.READ, {200: "Value"}, problems=(400, 404, 503))
+@Route(
+    "GET /v1/kv/{key}",
+    "getValue",
+    Permission.READ,
+    {200: "Value"},
+    parameters=(CONSISTENCY_QUERY,),
+    problems=(400, 404, 503),
+)
 async def get_value(call: Call) -> AnyReply:
     """One of them; linearizable."""
-    call.query()
-    return Reply(_json(await call.ask(GetKv(call.caller.tenant, call.parameters["key"]))) + b"\n")
+    view, age = await _read(call, GetKv(call.caller.tenant, call.parameters["key"]))
+    return Reply(_json(view) + b"\n", headers=age)
+
+
+async def _read(call: Call, question: Question[A]) -> tuple[A, bytes]:
+    """The answer, and the headers that say how old it is where the caller has said `stale`."""
+    if is_stale(call.query()):
+        with contextlib.suppress(NotLeader):  # what is marked opens only once the leader has recorded that
+            return await call.ask(question, stale=True), stale_lines(call, stale=True)
+    return await call.ask(question), b""
 
 
 @Route(
@@ -73,16 +92,23 @@ async def get_value(call: Call) -> AnyReply:
     "listValues",
     Permission.READ,
     {200: "ValuePage"},
-    parameters=(query("prefix", TEXT, "Only those whose key begins so."), LIMIT_QUERY, CURSOR_QUERY),
+    parameters=(
+        query("prefix", TEXT, "Only those whose key begins so."),
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+        CONSISTENCY_QUERY,
+    ),
     problems=(400, 503),
 )
 async def list_values(call: Call) -> AnyReply:
     """Small values that are kept under names, in the order of their keys."""
     query = call.query()
     limit = query.whole("limit", 100)
-    page = await call.ask(ListKv(call.caller.tenant, query.get("prefix", ""), limit, query.get("cursor")))
+    page, age = await _read(
+        call, ListKv(call.caller.tenant, query.get("prefix", ""), limit, query.get("cursor"))
+    )
     cursor = msgspec_json.encode(page.cursor)
-    return Reply(b'{"items":[%b],"cursor":%b}\n' % (b",".join(map(_json, page.items)), cursor))
+    return Reply(b'{"items":[%b],"cursor":%b}\n' % (b",".join(map(_json, page.items)), cursor), headers=age)
 
 
 async def _value_before(call: Call) -> object:

@@ -50,6 +50,7 @@ class GetKv(Question[KvView], frozen=True, tag=1):
 
     method = "engine.kv"
     asked_by = "any node"
+    is_near = True
     tenant: str
     key: str
 
@@ -65,6 +66,7 @@ class ListKv(Question[KvPage], frozen=True, tag=2):
 
     method = "engine.kv"
     asked_by = "any node"
+    is_near = True
     tenant: str
     prefix: str
     limit: int

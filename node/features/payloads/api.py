@@ -153,6 +153,7 @@ async def get_question_payload(call: Call) -> AnyReply:
     parameters=(_FORMAT_QUERY,),
     problems=(400, 404, 429, 503),
     thing="Some",
+    is_near=True,
 )
 async def get_payload(call: Call) -> AnyReply:
     """A stored value as JSON, or a text or file as it is."""

@@ -53,6 +53,7 @@ class GetLabels(Question[LabelsView], frozen=True, tag=1):
 
     method = "engine.releases"
     asked_by = "any node"
+    is_near = True
     workflow_id: str
 
     async def answer(self, leader: Coordinator) -> LabelsView:

@@ -1,7 +1,8 @@
 """What every node knows of rules and grants, to judge the calls of its clients.
 
 A node with a replica looks there. Another one asks the leader, and remembers the answer for `REMEMBER_S`: so long a
-change may be unknown to it.
+change may be unknown to it. For a request that reads near it asks a replica of its region, and what that says holds for
+such requests alone.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Final, Self
 
 from node.caller import Caller
 from node.cluster.background import Around, Part
+from node.cluster.near.visit import reads_near
 from node.cluster.questions import Ask
 from node.coordinator.leader.rights import Rights
 from node.coordinator.leader.sight import who_is
@@ -41,8 +43,8 @@ class CallRights(Part):
         self._rights = rights
         self._level = level
         self._loop = asyncio.get_running_loop()
-        self._given: dict[str, tuple[bool, float]] = {}
-        self._verdicts: dict[tuple[object, Permission, Thing], tuple[Verdict, float]] = {}
+        self._given: dict[tuple[str, bool], tuple[bool, float]] = {}
+        self._verdicts: dict[tuple[object, Permission, Thing, bool], tuple[Verdict, float]] = {}
 
     def are_given(self, caller: Caller) -> bool | None:
         """See Judging."""
@@ -50,7 +52,7 @@ class CallRights(Part):
             return self._rights.are_given(caller.tenant)
         if 1 < self._level() < LEVEL:  # a leader has said so, and may not know the question
             return False
-        known = self._given.get(caller.tenant)
+        known = self._given.get((caller.tenant, reads_near()))
         return known[0] if known is not None and known[1] > self._loop.time() else None
 
     async def learn(self, tenant: str) -> bool:
@@ -58,7 +60,7 @@ class CallRights(Part):
         given = await self._ask(AreGiven(tenant))
         if len(self._given) >= _REMEMBERED_MAX:
             self._given.clear()
-        self._given[tenant] = given, self._loop.time() + REMEMBER_S
+        self._given[tenant, reads_near()] = given, self._loop.time() + REMEMBER_S
         return given
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
@@ -69,7 +71,7 @@ class CallRights(Part):
         """See Judging."""
         if self._rights is not None:
             return self._rights.verdict(caller, permission, thing)
-        key = who_is(caller), permission, thing
+        key = who_is(caller), permission, thing, reads_near()
         known = self._verdicts.get(key)
         if known is not None and known[1] > self._loop.time():
             return known[0]

@@ -42,6 +42,7 @@ class AreGiven(Question[bool], frozen=True, tag=1):
 
     method = "engine.rights"
     asked_by = "any node"
+    is_near = True
     tenant: str
 
     async def answer(self, leader: Coordinator) -> bool:
@@ -53,6 +54,7 @@ class JudgeCall(Question[Verdict], frozen=True, tag=2):
 
     method = "engine.rights"
     asked_by = "any node"
+    is_near = True
     permission: Permission
     thing: Thing
 

@@ -31,6 +31,7 @@ _1970: Final = date(1970, 1, 1).toordinal()
     {200: "ExecutionDefinition"},
     problems=(404, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def definition(call: Call) -> AnyReply:
     """The definition that an execution runs, as it was sent, and its inputs.
@@ -55,6 +56,7 @@ async def definition(call: Call) -> AnyReply:
     ),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def statistics(call: Call) -> AnyReply:
     """How many executions were accepted, completed and failed lately, and how long they took."""
@@ -93,6 +95,7 @@ async def statistics(call: Call) -> AnyReply:
     ),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def usage(call: Call) -> AnyReply:
     """Time, memory, bytes and calls of all attempts, summed by workflow, tenant or day.

@@ -35,6 +35,7 @@ class GetDefinition(Question[DefinitionView], frozen=True, tag=1):
 
     method = "engine.insight"
     asked_by = "any node"
+    is_near = True
     execution_id: str
 
     async def answer(self, leader: Coordinator) -> DefinitionView:
@@ -47,6 +48,7 @@ class GetStatistics(Question[Statistics], frozen=True, tag=2):
 
     method = "engine.insight"
     asked_by = "any node"
+    is_near = True
     window_s: float
     parts: int
     workflow: str | None = None
@@ -76,6 +78,7 @@ class GetUsage(Question[UsageReport], frozen=True, tag=3):
 
     method = "engine.insight"
     asked_by = "any node"
+    is_near = True
     by: GroupBy = "workflow"
     since: int | None = None
     until: int | None = None

@@ -41,6 +41,7 @@ _WAIT_S: Final = 30.0
     ),
     problems=(400, 404, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def get_lines(call: Call) -> AnyReply:
     """What its steps printed and logged; `omitted` older lines are not in the answer."""
@@ -64,6 +65,7 @@ async def get_lines(call: Call) -> AnyReply:
     problems=(400, 404, 429, 503),
     content="text/event-stream",
     thing=FOUND,
+    is_near=True,
 )
 async def follow(call: Call) -> AnyReply:
     """The same, live, as server-sent events `line`; the last event is `end`.

@@ -259,7 +259,14 @@ class StepLogs(Part):
     ) -> list[bytes]:
         """The answers of the other voters, as far as they answer."""
         others = sorted(self._voters() - {self._node_id})
-        calls = [self._calls.call(other, method, payload, timeout_s=timeout_s) for other in others]
+        waits_s = dict.fromkeys(others, timeout_s)
+        if (vicinity := self._watch.vicinity) is not None:
+            waits_s = {
+                other: timeout_s + vicinity.way_s(other) for other in others if vicinity.reaches(other)
+            }
+        calls = [
+            self._calls.call(other, method, payload, timeout_s=wait_s) for other, wait_s in waits_s.items()
+        ]
         answers = await asyncio.gather(*calls, return_exceptions=True)
         for answer in answers:
             if isinstance(answer, BaseException) and not isinstance(answer, ThaiyyalError):
@@ -282,9 +289,10 @@ class StepLogs(Part):
         """Everything that is kept of an execution, in order. Raises Unavailable on a node without a log that finds no
         leader."""
         if self._store is None:
-            leader = await self._watch.wait(CALL_TIMEOUT_S)
+            here = self._watch.vicinity.replicas_here() if self._watch.vicinity is not None else []
+            gatherer = here[0] if here else await self._watch.wait(CALL_TIMEOUT_S)
             return _lines(
-                await self._calls.call(leader, GATHER, execution_id.encode(), timeout_s=CALL_TIMEOUT_S)
+                await self._calls.call(gatherer, GATHER, execution_id.encode(), timeout_s=CALL_TIMEOUT_S)
             )
         look = Look(execution_id)
         found = [await self._read_here(look)]

@@ -221,6 +221,7 @@ async def _latest_version(call: Call, workflow_id: str) -> int:
     parameters=(LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def list_workflows(call: Call) -> AnyReply:
     """The live version of each registered workflow; of one without, the newest."""
@@ -238,6 +239,7 @@ async def list_workflows(call: Call) -> AnyReply:
     parameters=(VERSION_QUERY,),
     problems=(400, 404, 409, 503),
     thing=FOUND,
+    is_near=True,
 )
 async def get_workflow(call: Call) -> AnyReply:
     """A registered workflow with its payload; `id` may be `ID@VERSION` or `ID@LABEL`."""
@@ -258,6 +260,7 @@ async def get_workflow(call: Call) -> AnyReply:
     ),
     problems=(400, 404, 503),
     thing="Workflow id",
+    is_near=True,
 )
 async def versions(call: Call) -> AnyReply:
     """Versions of a workflow, newest first.

@@ -38,6 +38,7 @@ class GetVersionUpTo(Question[WorkflowView], frozen=True):
 
     method = "engine.version_up_to"
     asked_by = "any node"
+    is_near = True
     workflow_id: str
     version: int
 

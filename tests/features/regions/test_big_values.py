@@ -1,0 +1,68 @@
+"""Big values in several regions: where they are when they are acknowledged, and how often they cross the distance."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import combinations
+from pathlib import Path
+
+import pytest
+
+from node.cluster.payloads import wire
+from node.cluster.payloads.spreading import copies_outside, is_worth_waiting
+from tests.features.regions.near_rig import NearRig, spread
+from tests.payload_rig import until, value
+
+CHUNKS = 3
+
+
+def crossings(rig: NearRig) -> dict[tuple[str, str], int]:
+    """Chunks that were fetched, by (into which region, from which)."""
+    found: dict[tuple[str, str], int] = {}
+    for (by, at, method), count in rig.answered.items():
+        if method in (wire.GET, wire.RELAY) and by[0] != at[0]:
+            found[by[0], at[0]] = found.get((by[0], at[0]), 0) + count
+    return found
+
+
+async def test_many_workers_of_a_region_fetch_a_value_once_from_the_nearest_region(tmp_path: Path) -> None:
+    workers = [f"{region}{number}" for region in "bc" for number in range(3, 8)]
+    async with spread(tmp_path, ("a1", "a2", "b1", "b2", "w1"), workers) as rig:
+        for name in ("b1", "b2"):
+            await rig[name].node.stop_copying()
+            rig.slow_disks[name] = asyncio.Event()
+        rig["a1"].is_up = lambda peer, cls: peer[0] != "b"  # type: ignore[method-assign]
+        data = value(CHUNKS - 0.5)
+        name = (await rig["a1"].node.payloads.keep(data, tenant="default")).hash
+        del rig["a1"].is_up
+        await rig.caught_up()
+        for region in "bc":
+            await asyncio.gather(
+                *[rig[each].node.payloads.use([name], "default") for each in rig if each[0] == region]
+            )
+        assert crossings(rig) == {("b", "a"): CHUNKS, ("c", "b"): CHUNKS}
+        rig.cut("b")
+        assert b"".join([chunk async for chunk in rig["b3"].node.payloads.read(name, "default")]) == data
+
+
+async def test_during_a_replacement_a_value_waits_for_copies_that_outlast_it(tmp_path: Path) -> None:
+    """a3 replaces a voter, and w2 votes for the time: if it alone had the value outside of a, nobody would soon."""
+    async with spread(tmp_path, ("a1", "a2", "a3", "b1", "b2", "w1", "w2")) as rig:
+        rig.slow_disks = dict.fromkeys(("b1", "b2", "w1"), asyncio.Event())
+        keeping = asyncio.create_task(rig["a1"].node.payloads.keep(value(0.1), tenant="default"))
+        await until(lambda: sum(method == wire.PUT for *_, method in rig.answered) == 3)
+        assert not (await asyncio.wait({keeping}, timeout=0.2))[0]
+        rig.slow_disks["b1"].set()
+        await keeping
+        assert sum(method == wire.PUT and at[0] != "a" for _, at, method in rig.answered) >= 3
+
+
+@pytest.mark.parametrize("layout", ["abw", "aabbw", "aabbww", "aaabbww", "aabbbww", "aaabb"])
+def test_when_the_waiting_ends_no_loss_of_a_region_takes_all_copies_whoever_leaves(layout: str) -> None:
+    regions = {f"{region}{number}": region for number, region in enumerate(layout)}
+    leaving = {3: 0, 5: 1, 6: 1, 7: 2}[len(layout)]
+    for count in range(len(layout) // 2 + 1, len(layout) + 1):
+        for holders in combinations(regions, count):
+            if not is_worth_waiting(holders, regions.keys() - holders, regions):
+                assert copies_outside(holders, regions) > leaving, holders
+            assert not is_worth_waiting(holders, (), regions), "nobody waits for a region that is lost"
