@@ -214,7 +214,7 @@ def _run(arguments: Sequence[str] | None) -> int:
 def _client_error(error: Exception) -> int:
     """The client's errors as one clear line; anything else is a fault of ours and keeps its traceback."""
     from thaiyyal.client import AnswerLost, ApiError, NotDone, Unreachable, Untrusted, WaitsForAgreement
-    from thaiyyal.ways import CaUnreadable
+    from thaiyyal.ways import CaUnreadable, ConsistencyUnknown
 
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
         click.echo("Error: an argument or a variable holds bytes that are not UTF-8 text", err=True)
@@ -228,7 +228,7 @@ def _client_error(error: Exception) -> int:
         return exits.NOT_OK
     if isinstance(error, OSError) and not isinstance(error, CaUnreadable):
         return _output_lost(error)
-    if isinstance(error, CaUnreadable):
+    if isinstance(error, CaUnreadable | ConsistencyUnknown):
         click.echo(f"Error: {error}", err=True)
         return exits.USAGE
     if isinstance(error, Untrusted):

@@ -1,4 +1,4 @@
-"""`--why`: the reason for which somebody looks at marked data."""
+"""How a command reads. `--why`: the reason for which somebody looks at marked data; `--strong`: at the leader."""
 
 from __future__ import annotations
 
@@ -15,6 +15,18 @@ from thaiyyal.client import Client
 _WHY: Final = "cli.reasons.why"
 """Of the context; None: the command has the option, and it is not given."""
 _HINTED: Final = "cli.reasons.hinted"
+_STRONG: Final = "cli.reasons.strong"
+
+
+def strong_option(command: Command) -> Command:
+    """For commands whose reads a replica may answer. `connected` goes by it."""
+    return click.option(
+        "--strong",
+        is_flag=True,
+        expose_value=False,
+        callback=lambda context, _, is_given: context.meta.update({_STRONG: is_given}),
+        help="Ask the leader, not the nearest replica of a cluster in several regions.",
+    )(command)
 
 
 def why_option(command: Command) -> Command:
@@ -39,6 +51,8 @@ async def connected(addresses: list[str], **options: Any) -> AsyncIterator[Clien
     """A client with the reason of the present command. Where one is missed, the command's last line says so."""
     context = click.get_current_context(silent=True)
     meta = {} if context is None else context.meta
+    if meta.get(_STRONG):
+        options["consistency"] = "strong"
     async with Client(addresses, why=meta.get(_WHY), **options) as client:
         yield client
     if context is not None and client.owes_reason and meta.get(_WHY, "") is None and _HINTED not in meta:

@@ -8,6 +8,7 @@ What it takes care of:
 
 - Several addresses: a call that cannot reach one, or is told 503, goes to the next at once, and the client stays with
   the one that answers. One that failed rests for some seconds: nobody asks it while another may answer.
+- Regions: when its own is cut off and names another, calls go there until it is back (elsewhere.py).
 - Repeats: definite errors (429, 503 …), lost connections and a proxy's 502 and 504 are repeated with exponential
   backoff and full jitter, never sooner than Retry-After says. Each start carries an idempotency key, made once, so a
   repeat never doubles.
@@ -37,6 +38,7 @@ import sys
 import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from queue import SimpleQueue
 from types import TracebackType
@@ -165,13 +167,17 @@ class Client:
         retry: RetrySettings | None = None,
         when_held: WhenHeld | None = None,
         why: str | None = None,
+        consistency: Literal["strong"] | None = None,
     ) -> None:
         """`token`: without one THAIYYAL_API_TOKEN, the login of `thaiyyal-node login`, or what a node of this machine
         has written for its own user.
         `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://.
         `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised.
-        `why`: the reason for which it looks at marked data; it is recorded with each read."""
-        self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why)
+        `why`: the reason for which it looks at marked data; it is recorded with each read.
+        `consistency`: `strong` has the leader answer every read; else, with several regions, a near replica does."""
+        self._connection = Connection(
+            addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why, consistency=consistency
+        )
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self._graphql = GraphQLCalls(self._connection)
         self._moments = MomentCalls(self._connection)
@@ -568,19 +574,20 @@ class Client:
         path = f"/v1/executions/{_segment(execution_id)}/events"
         losses = Losses()
         while True:
-            address = self._connection.choose()
+            address = self._connection.choose(losses)
             try:
-                async for kind, data in self._connection.events(address, path, {"after": str(after)}):
-                    if kind == "end":
-                        return
-                    losses.in_a_row = 0
-                    if not kind:
-                        continue
-                    event = event_of(data)
-                    after = event.seq
-                    yield event
-                    if event.type in _LAST_EVENTS:
-                        return
+                async with aclosing(self._connection.events(address, path, {"after": str(after)})) as stream:
+                    async for kind, data in stream:
+                        if kind == "end":
+                            return
+                        losses.in_a_row = 0
+                        if not kind:
+                            continue
+                        event = event_of(data)
+                        after = event.seq
+                        yield event
+                        if event.type in _LAST_EVENTS:
+                            return
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 self._connection.lost(address, losses, error)
             await self._connection.pause(losses.in_a_row)
@@ -744,7 +751,7 @@ class Client:
         seen: set[str] = set()
         losses = Losses()
         while True:
-            address = self._connection.choose()
+            address = self._connection.choose(losses)
             try:
                 async for kind, data in self._connection.events(
                     address, path, {} if step is None else {"step": step}
@@ -794,10 +801,18 @@ class SyncClient:
         retry: RetrySettings | None = None,
         when_held: WhenHeld | None = None,
         why: str | None = None,
+        consistency: Literal["strong"] | None = None,
     ) -> None:
         """See Client."""
         self._client = Client(
-            addresses, token=token, tenant=tenant, ca=ca, retry=retry, when_held=when_held, why=why
+            addresses,
+            token=token,
+            tenant=tenant,
+            ca=ca,
+            retry=retry,
+            when_held=when_held,
+            why=why,
+            consistency=consistency,
         )
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="thaiyyal-client", daemon=True)

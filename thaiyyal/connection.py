@@ -13,8 +13,8 @@ import secrets
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing
-from dataclasses import dataclass
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from types import TracebackType
@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple
 import aiohttp
 
 from thaiyyal.credentials import is_here
+from thaiyyal.elsewhere import Away, Detour
 from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.files import File, from_json, to_json
 from thaiyyal.kept_logins import Login, changing_logins, keep_login, login_of
@@ -50,6 +51,10 @@ class RetrySettings:
     answer_timeout_s: float = 30.0  # beyond the time that the call itself waits
     rest_s: float = 5.0  # an address that failed is not asked so long, while another may answer
     at_once_max: int = 256  # starts and signals under way at once; fewer after a 429
+    elsewhere: bool = (
+        True  # go to the region that a node names which is cut off; THAIYYAL_ELSEWHERE=0 says no, too
+    )
+    home_s: float = 5.0  # while it is there, it looks so often whether its own nodes take changes again
 
 
 AfterHold = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
@@ -75,6 +80,7 @@ class Connection:
         ca: str | os.PathLike[str] | None,
         retry: RetrySettings | None,
         why: str | None = None,
+        consistency: str | None = None,
     ) -> None:
         """See Client."""
         given = [addresses] if isinstance(addresses, str) else list(addresses)
@@ -82,7 +88,14 @@ class Connection:
             raise ValueError("give at least one address")
         self._retry = retry or RetrySettings()
         self._addresses = Addresses([normal_address(address) for address in given], self._retry.rest_s)
-        self._ways = Ways(token, tenant, ca, why)
+        self._ways = Ways(token, tenant, ca, why, consistency)
+        self._follows = self._retry.elsewhere and os.environ.get("THAIYYAL_ELSEWHERE", "") not in (
+            "0",
+            "false",
+            "no",
+        )
+        self._away = Away(rest_s=self._retry.rest_s, look_s=self._retry.home_s)
+        self._looking: asyncio.Task[None] | None = None
         self.owes_reason = False
         self._session: aiohttp.ClientSession | None = None
         self._window = Window(self._retry.at_once_max)
@@ -96,6 +109,8 @@ class Connection:
 
     async def close(self) -> None:
         """Close all connections."""
+        if self._looking is not None and self._looking.cancel():
+            await asyncio.wait({self._looking})
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -165,8 +180,11 @@ class Connection:
         deadline = time.monotonic() + self._retry.total_max_s + answer_s
         failures = wave = 0
         window = self._window if method == "POST" and _is_admitted(path) else None
+        detour = Detour()
+        cut_off: ClientError | None = None  # its own region's word, or that the outcome is unknown
+        is_in_doubt = False
         while True:
-            address = self._addresses.choose(time.monotonic()) if fail_over else self._addresses.first
+            address = self._choose(detour) if fail_over else self._addresses.first
             try:
                 if window is None:
                     answer = await self._attempt(
@@ -195,18 +213,69 @@ class Connection:
                     repeatable = await repeatable()
                 if not repeatable and not repeat.definite:
                     raise repeat.error from repeat.__cause__
-                failures += 1
+                is_own = address in self._addresses.all
+                if not is_in_doubt and (not is_own or _named_by(repeat.error)):
+                    is_in_doubt = not repeat.definite and method != "GET"
+                    cut_off = repeat.error if is_own or is_in_doubt else cut_off
+                is_answer = not repeat.change_address  # a 429, of a node that takes changes
+                failures += is_own or is_answer  # the others are asked once for each time that they are named
                 delay = self._delay_s(failures, repeat.retry_after_s)
                 if failures >= self._retry.attempts_max or time.monotonic() + delay > deadline:
-                    raise repeat.error from repeat.__cause__
+                    told = cut_off if is_in_doubt or not (is_own or is_answer) else None
+                    raise (told or repeat.error) from repeat.__cause__
+                if is_answer and not is_own:
+                    self._answered(address, detour)
                 if repeat.change_address and fail_over:
-                    self._addresses.failed(address, time.monotonic())
-                    if failures < len(self._addresses):
+                    self._failed(address, detour, repeat.error)
+                    if detour.left or failures < len(self._addresses):
                         continue  # the others have not been asked yet
+            except (ApiError, WaitsForAgreement):
+                if address not in self._addresses.all:
+                    self._answered(address, detour)
+                raise
             else:
-                self._addresses.answered(address)
+                self._answered(address, detour)
                 return answer
             await asyncio.sleep(delay)
+
+    def _choose(self, detour: Detour) -> str:
+        """Where the next attempt goes."""
+        now = time.monotonic()
+        if self._away.is_time_to_look(now) and (self._looking is None or self._looking.done()):
+            self._looking = asyncio.create_task(self._look_home(), name="thaiyyal.home")
+        if self._away.address is not None:
+            return self._away.address
+        return detour.left.pop(0) if detour.left else self._addresses.choose(now)
+
+    def _answered(self, address: str, detour: Detour) -> None:
+        if address in self._addresses.all:
+            self._addresses.answered(address)
+        elif detour.region is not None and self._away.answered(address, time.monotonic()):
+            where = f"region {detour.region}" if detour.region else "another node"
+            log.warning(
+                "the region of %s is cut off; %s answers at %s", self._ways.own_of(address), where, address
+            )
+
+    def _failed(self, address: str, detour: Detour, error: BaseException) -> None:
+        """Let it rest; where it is one of the client's own and names others, these are next."""
+        now = time.monotonic()
+        if address not in self._addresses.all:
+            self._away.failed(address, now, has_answered=isinstance(error, ApiError))
+            return
+        self._addresses.failed(address, now)
+        if self._follows and isinstance(error, ApiError) and error.elsewhere:
+            named = [each for each in error.elsewhere if each not in self._addresses.all]
+            detour.region = error.region
+            detour.left = self._away.awake(self._ways.follow(address, named), now)
+
+    async def _look_home(self) -> None:
+        """Calls go on elsewhere meanwhile."""
+        for address in self._addresses.all:
+            with suppress(_Repeatable, ClientError):
+                await self._attempt(address, "GET", "/readyz", {}, None, "", 0.0, None)
+                self._addresses.answered(address)
+                self._away.address = None
+                return
 
     def _delay_s(self, failures: int, retry_after_s: float) -> float:
         """Not all clients at the same moment, also when all were told the same Retry-After."""
@@ -252,6 +321,14 @@ class Connection:
                         return answer
                     refusal = _refusal(response, content)
                 way = self._ways.newer(address, way) if response.status == 401 else None
+            if (
+                response.status == 401
+                and address not in self._addresses.all
+                and isinstance(refusal, ApiError)
+            ):
+                raise _Repeatable(
+                    refusal, 0.0, change_address=True, definite=True
+                )  # it lets in by other means
             raise refusal
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as cause:
             self._ways.forget(address)
@@ -305,12 +382,12 @@ class Connection:
 
         With `body` it is a POST, under `key`; that may raise WaitsForAgreement."""
         headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
-        failures = 0
+        failures, detour = 0, Detour()
         timeout = aiohttp.ClientTimeout(
             total=None, sock_connect=self._retry.connect_timeout_s, sock_read=self._retry.answer_timeout_s * 2
         )
         while True:
-            address = self._addresses.choose(time.monotonic())
+            address = self._choose(detour)
             begun = False
             try:
                 way = await self._way(address, path)
@@ -331,6 +408,8 @@ class Connection:
                     if response.status == 202:
                         raise WaitsForAgreement(from_json(await _content(response)))
                     begun = True
+                    if address not in self._addresses.all:
+                        self._answered(address, detour)
                     if on_headers is not None:
                         on_headers(response.headers)
                     async for part in response.content.iter_any():
@@ -347,8 +426,8 @@ class Connection:
             failures += 1
             if failures >= self._retry.attempts_max:
                 raise error
-            self._addresses.failed(address, time.monotonic())
-            if failures >= len(self._addresses):
+            self._failed(address, detour, error)
+            if failures >= len(self._addresses) and not detour.left:
                 await asyncio.sleep(self._delay_s(failures, retry_after_s))
 
     async def events(
@@ -387,6 +466,8 @@ class Connection:
             allow_redirects=False,
         ) as response:
             is_renewed = response.status == 401 and self._ways.newer(address, way) is not None
+            if response.status < 300 and address not in self._addresses.all:
+                self._answered(address, Detour(""))  # what it shows is not to be unseen at home
             if not is_renewed:
                 async for event in _events_in(response):
                     self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
@@ -400,9 +481,9 @@ class Connection:
         """For what is sent again although the call itself was answered."""
         return Patience(self._retry)
 
-    def choose(self) -> str:
+    def choose(self, failures: Losses) -> str:
         """The address for the next stream."""
-        return self._addresses.choose(time.monotonic())
+        return self._choose(failures.detour)
 
     async def pause(self, failures: int) -> None:
         """Before a stream is asked for again that was lost so many times in a row."""
@@ -414,7 +495,8 @@ class Connection:
         now = time.monotonic()
         failures.add(now)
         unreachable = self._nobody(error)
-        patient = self._retry.attempts_max > 1 and not isinstance(unreachable, Untrusted)
+        is_untrusted = isinstance(unreachable, Untrusted) and address in self._addresses.all
+        patient = self._retry.attempts_max > 1 and not is_untrusted
         if (
             now - failures.since > self._retry.total_max_s
             if patient
@@ -424,7 +506,7 @@ class Connection:
         if failures.in_a_row == len(self._addresses) + 1:  # each was asked since it broke
             log.warning("%s; trying again for up to %.0f s", unreachable, self._retry.total_max_s)
         self._ways.forget(address)
-        self._addresses.failed(address, now)
+        self._failed(address, failures.detour, error.problem if isinstance(error, _StreamRefused) else error)
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -446,6 +528,7 @@ class Losses:
 
     in_a_row: int = 0
     since: float = 0.0
+    detour: Detour = field(default_factory=Detour)
 
     def add(self, now: float) -> None:
         """It broke, or could not be had."""
@@ -614,6 +697,14 @@ class _Repeatable(Exception):
         self.is_overload = isinstance(error, ApiError) and error.status == 429
 
 
+class _StreamRefused(aiohttp.ClientConnectionError):
+    """The node is to be left; its `problem` may say for which others."""
+
+    def __init__(self, text: str, problem: ApiError) -> None:
+        super().__init__(problem.detail if problem.elsewhere else text)
+        self.problem = problem
+
+
 # What may be better soon. Nodes say 429 and 503; 502 and 504 are those of a proxy that has no answer of a node.
 _REPEATED: Final = (429, 502, 503, 504)
 # Of their codes, those that say that nothing was accepted.
@@ -648,6 +739,10 @@ def _ended(login: Login, reason: str = "") -> ApiError:
             "what_to_do": "Log in again: `thaiyyal-node login`. Or forget it: `thaiyyal-node logout`.",
         },
     )
+
+
+def _named_by(error: ClientError) -> tuple[str, ...]:
+    return error.elsewhere if isinstance(error, ApiError) else ()
 
 
 def _is_admitted(path: str) -> bool:
@@ -691,7 +786,8 @@ async def _lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
 async def _events_in(response: aiohttp.ClientResponse) -> AsyncIterator[tuple[str, dict[str, Any]]]:
     """See Connection.events."""
     if response.status in _REPEATED:
-        raise aiohttp.ClientConnectionError("the node takes no streams now")
+        problem = ApiError(response.status, _problem(await _content(response), response.status))
+        raise _StreamRefused("the node takes no streams now", problem)
     if response.status >= 300:
         raise _refusal(response, await _content(response))
     if response.status == 204:
@@ -708,7 +804,7 @@ async def _events_in(response: aiohttp.ClientResponse) -> AsyncIterator[tuple[st
             yield "end", {}
         elif not line and data:
             if kind == "problem":
-                raise aiohttp.ClientConnectionError(data)
+                raise _StreamRefused(data, ApiError(503, _problem(data.encode(), 503)))
             yield kind, from_json(data)
             kind = data = ""
 

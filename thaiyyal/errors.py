@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from thaiyyal.elsewhere import named_in
+
 
 class ClientError(Exception):
     """Base of what the client raises."""
@@ -55,6 +57,7 @@ class ApiError(ClientError):
         self.limit: str | None = problem.get("limit")  # that was met, of a 429
         self.position: int | None = problem.get("position")  # in a wrong expression, from 0
         self.last_event: int | None = problem.get("last_event")  # where a later one was asked for
+        self.region, self.elsewhere = named_in(problem)  # of a region that is cut off: who takes changes
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")  # MutationWaits has two bases
 
 

@@ -156,7 +156,7 @@ class GraphQLCalls:
             body = {**named, "variables": variables or {}}
         losses = Losses()
         while True:
-            address = self._connection.choose()
+            address = self._connection.choose(losses)
             stream = self._connection.events(address, PATH, query, body=body, last_id=after)
             try:
                 async with aclosing(stream):

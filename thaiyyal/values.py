@@ -11,10 +11,12 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 from thaiyyal.connection import Connection
+
+_STALE: Final = {"consistency": "stale"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,16 +40,16 @@ class ValueCalls:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    async def get(self, key: str) -> Value:
-        """`not_found` without one."""
-        return _value(await self._connection.call("GET", _path(key)))
+    async def get(self, key: str, *, stale: bool = False) -> Value:
+        """`not_found` without one. `stale`: as the node's replica has it, also where no leader is reached."""
+        return _value(await self._connection.call("GET", _path(key), query=_STALE if stale else None))
 
     async def list(
-        self, *, prefix: str = "", limit: int = 100, cursor: str | None = None
+        self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
     ) -> tuple[tuple[Value, ...], str | None]:
         """In the order of keys, and a cursor that continues."""
         query = {"prefix": prefix, "limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
-        answer = await self._connection.call("GET", "/v1/kv", query=query)
+        answer = await self._connection.call("GET", "/v1/kv", query=query | _STALE if stale else query)
         return tuple(map(_value, answer["items"])), answer["cursor"]
 
     async def put(
@@ -79,15 +81,15 @@ class SyncValues:
         self._calls = calls
         self._wait = wait
 
-    def get(self, key: str) -> Value:
+    def get(self, key: str, *, stale: bool = False) -> Value:
         """See ValueCalls.get."""
-        return cast(Value, self._wait(self._calls.get(key)))
+        return cast(Value, self._wait(self._calls.get(key, stale=stale)))
 
     def list(
-        self, *, prefix: str = "", limit: int = 100, cursor: str | None = None
+        self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
     ) -> tuple[tuple[Value, ...], str | None]:
         """See ValueCalls.list."""
-        found = self._wait(self._calls.list(prefix=prefix, limit=limit, cursor=cursor))
+        found = self._wait(self._calls.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale))
         return cast(tuple[tuple[Value, ...], str | None], found)
 
     def put(

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import ssl
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from thaiyyal.credentials import local_access
+from thaiyyal.elsewhere import followed_max, may_follow
 from thaiyyal.kept_logins import Login, login_for
+
+_NAMED_MAX: Final = 8 * followed_max  # those of all regions
 
 
 class Way(NamedTuple):
@@ -23,6 +27,10 @@ class Way(NamedTuple):
 
 class CaUnreadable(OSError):
     """The file that names the CA to trust is missing, or holds no certificate."""
+
+
+class ConsistencyUnknown(ValueError):
+    """What was asked for is none."""
 
 
 def _trusting(ca: str | os.PathLike[str]) -> ssl.SSLContext:
@@ -40,7 +48,12 @@ class Ways:
     """The ways to the nodes of one client. A node makes a new local credential at each start, so they are renewed."""
 
     def __init__(
-        self, token: str | None, tenant: str | None, ca: str | os.PathLike[str] | None, why: str | None = None
+        self,
+        token: str | None,
+        tenant: str | None,
+        ca: str | os.PathLike[str] | None,
+        why: str | None = None,
+        consistency: str | None = None,
     ) -> None:
         """Without them: the environment's THAIYYAL_API_TOKEN, THAIYYAL_TENANT, THAIYYAL_CA. Raises CaUnreadable.
 
@@ -52,7 +65,37 @@ class Ways:
         ca = ca or environment.get("THAIYYAL_CA") or None
         self._ssl: ssl.SSLContext | bool = True if ca is None else _trusting(ca)
         self._reason = {"X-Thaiyyal-Reason": quote(why, safe="")} if why else {}
+        consistency = consistency or environment.get("THAIYYAL_CONSISTENCY") or None
+        if consistency not in (None, "strong"):
+            raise ConsistencyUnknown(
+                f"the consistency (THAIYYAL_CONSISTENCY) is strong or not given, not {consistency[:50]!r}"
+            )
+        self._consistency = {"X-Thaiyyal-Consistency": consistency} if consistency else {}
         self._known: dict[str, Way] = {}
+        self._named_by: dict[str, str] = {}
+
+    def follow(self, own: str, named: Sequence[str]) -> list[str]:
+        """Those that the node at `own` has named and that may be called as it is: by the same token or login, and
+        trusting the same certificates. What a node has written for its own user lets in nowhere else."""
+        way = self.to(own)
+        is_local = "Authorization" in way.headers and self._token is None and way.login is None
+        found = [
+            address
+            for address in named
+            if may_follow(way.url, address) and (not is_local or local_access(address) is not None)
+        ]
+        for address in found:
+            self._known.pop(address, None)
+            self._named_by.pop(address, None)
+            self._named_by[address] = own
+        while len(self._named_by) > _NAMED_MAX:
+            self._known.pop(oldest := next(iter(self._named_by)), None)
+            del self._named_by[oldest]
+        return found
+
+    def own_of(self, address: str) -> str:
+        """The client's own address that has named this one; itself if it is one."""
+        return self._named_by.get(address, address)
 
     def to(self, address: str) -> Way:
         """The way to a node by its address."""
@@ -76,11 +119,23 @@ class Ways:
         self._known.pop(address, None)
 
     def _look(self, address: str) -> Way:
+        if address not in self._named_by:
+            return self._look_own(address)
+        way = self._look_own(self._named_by[address])
+        if self._token is not None or way.login is not None or "Authorization" not in way.headers:
+            return way._replace(url=address)
+        headers = {name: value for name, value in way.headers.items() if name != "Authorization"}
+        local = local_access(address)
+        if local is not None:
+            headers["Authorization"] = f"Bearer {local.token}"
+        return Way(address, headers, way.ssl)
+
+    def _look_own(self, address: str) -> Way:
         local = (
             None if urlsplit(address).path else local_access(address)
         )  # below a path is a proxy, and no node
         headers = {} if self._tenant is None else {"X-Thaiyyal-Tenant": self._tenant}
-        headers |= self._reason
+        headers |= self._reason | self._consistency
         login = None if self._token else login_for(address)
         if login is not None and login.is_over and local is not None:
             login = None

@@ -11,7 +11,7 @@ from cli import exits
 from cli.options import json_option, node_option
 from cli.output import print_execution, print_json
 from cli.questions import ask
-from cli.reasons import why_option
+from cli.reasons import strong_option, why_option
 from cli.result_files import save_files
 from thaiyyal.client import ApiError, Client, Execution, WaitTimeout
 
@@ -25,6 +25,7 @@ ORDER = 30
     "--wait", "wait_s", type=click.FloatRange(0), default=0.0, help="Wait so many seconds for its end."
 )
 @click.option("--save", metavar="DIR|FILE", help="Write the files of its result there.")
+@strong_option
 @why_option
 @node_option
 @json_option

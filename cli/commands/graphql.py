@@ -26,7 +26,7 @@ from cli.hints import with_node
 from cli.options import Pairs, json_option, node_option, parse_files, parse_pairs, workflow_files
 from cli.output import one_line, print_json, print_json_line
 from cli.questions import ask
-from cli.reasons import why_option
+from cli.reasons import strong_option, why_option
 from thaiyyal.client import Client, GraphQLAnswer, GraphQLError, WaitsForAgreement
 from thaiyyal.files import File
 from thaiyyal.graphql import check_key
@@ -77,6 +77,7 @@ def _checked_key(context: click.Context, parameter: click.Parameter, key: str | 
 )
 @click.option("--after", metavar="CURSOR", help="Go on behind the message that had this extensions.cursor.")
 @click.option("--schema", is_flag=True, help="Print the node's schema.")
+@strong_option
 @why_option
 @node_option
 @json_option

@@ -7,7 +7,7 @@ import click
 from cli.options import json_option, node_option
 from cli.output import event_line, event_object, note_of, out_console, print_json, print_table
 from cli.questions import ask
-from cli.reasons import why_option
+from cli.reasons import strong_option, why_option
 from thaiyyal.client import Event
 
 SECTION = "Look at executions"
@@ -16,6 +16,7 @@ ORDER = 60
 
 @click.command()
 @click.argument("execution_id", metavar="ID")
+@strong_option
 @why_option
 @node_option
 @json_option

@@ -18,15 +18,20 @@ ORDER = 50
 
 command = Group()
 
+_stale_option = click.option(
+    "--stale", is_flag=True, help="As this node has it, also without a leader; it may be old."
+)
+
 
 @command.command("get")
 @click.argument("key")
+@_stale_option
 @why_option
 @node_option
 @json_option
-def get_command(key: str, addresses: list[str], as_json: bool) -> None:
+def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> None:
     """Print the value under KEY as JSON; with --json its revision too."""
-    found = ask(addresses, lambda client: client.values.get(key))
+    found = ask(addresses, lambda client: client.values.get(key, stale=stale))
     print_json(_object(found) if as_json else found.value)
 
 
@@ -80,13 +85,16 @@ def set_command(
 @click.argument("prefix", default="")
 @click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
 @click.option("--cursor", help="Where the page before ended.")
+@_stale_option
 @why_option
 @node_option
 @json_option
-def list_command(prefix: str, limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
+def list_command(
+    prefix: str, limit: int, cursor: str | None, stale: bool, addresses: list[str], as_json: bool
+) -> None:
     """Values whose key begins with PREFIX, in the order of their keys."""
     values, left = ask(
-        addresses, lambda client: client.values.list(prefix=prefix, limit=limit, cursor=cursor)
+        addresses, lambda client: client.values.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
     )
     if as_json:
         print_json({"items": list(map(_object, values)), "cursor": left})

@@ -11,7 +11,7 @@ from cli.hints import again
 from cli.options import json_option, node_option
 from cli.output import age_text, duration_text, note, print_json, print_table, status_text
 from cli.questions import ask
-from cli.reasons import why_option
+from cli.reasons import strong_option, why_option
 from thaiyyal.client import Status
 
 SECTION = "Look at executions"
@@ -29,6 +29,7 @@ ORDER = 20
 @click.option("--tag", metavar="NAME=VALUE", help="Only executions with this tag.")
 @click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
 @click.option("--cursor", help="Continue a list; the page before printed it.")
+@strong_option
 @why_option
 @node_option
 @json_option

@@ -20,6 +20,7 @@ from cli.on_nodes import on_option, with_node_labels
 from cli.options import Group, confirm, json_option, named, node_option, workflow_files, yes_option
 from cli.output import age_text, note, one_line, out_console, print_json, print_table, shown
 from cli.questions import ask
+from cli.reasons import strong_option
 from cli.release_lines import compatibility_lines, label_lines, release_lines, use_lines
 from cli.signing_keys import read_checked
 from cli.templates import origins
@@ -184,6 +185,7 @@ def _name_of(file: str) -> str:
 @command.command("list")
 @click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
 @click.option("--cursor", help="Continue a list; the page before printed it.")
+@strong_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
@@ -221,6 +223,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 @click.option(
     "--data", is_flag=True, help="Print the way of each class of data instead, and where it leaves."
 )
+@strong_option
 @node_option
 @json_option
 def show_command(

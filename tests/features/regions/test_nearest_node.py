@@ -1,0 +1,204 @@
+"""Working at the nearest node, on real nodes in regions that are apart: one cluster, whole at first, then with us-east
+cut off. The short run has one voter in each region, the soak 2-2-1 at full distance."""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from email.message import Message
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.regions_rig import Node, Rig, regions
+from thaiyyal.client import ApiError, RetrySettings, SyncClient
+
+from lab.nodes import wait_until  # isort: skip
+
+IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
+
+
+def one_step(kind: str, **data: Any) -> dict[str, Any]:
+    return {"language": 2, "nodes": [{"id": "only", "type": kind, "data": data}], "edges": []}
+
+
+ECHO = one_step("expression", expression="inputs")
+WAITS = one_step("wait_signal", name="go")
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: Message
+    body: Any
+
+    @property
+    def is_near(self) -> bool:
+        return "X-Applied-Index" in self.headers and "X-Age-Seconds" in self.headers
+
+
+def send(node: Node, token: str, request: str, body: Any = None, **headers: str) -> Answer:
+    method, path = request.split()
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    if token:
+        named["Authorization"] = f"Bearer {token}"
+    data = None if body is None else json.dumps(body).encode()
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        answer = opener.open(urllib.request.Request(node.api + path, data, named, method=method), timeout=20)
+    except urllib.error.HTTPError as refusal:
+        answer = refusal
+    with answer:
+        content = answer.read()
+    is_json = "json" in answer.headers.get("Content-Type", "")
+    return Answer(answer.status, answer.headers, json.loads(content) if is_json else content.decode())
+
+
+class World(NamedTuple):
+    rig: Rig
+    voter: Node
+    worker: Node
+
+    def ask(self, node: Node, request: str, body: Any = None, **headers: str) -> Answer:
+        return send(node, self.rig.token, request, body, **headers)
+
+    def until(self, condition: Callable[[], bool]) -> None:
+        wait_until(condition, 30.0, "it has not come about", self.worker)
+
+    def client(self, node: Node, **retry: Any) -> SyncClient:
+        return SyncClient(node.api, token=self.rig.token, retry=RetrySettings(**retry))
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+    directory: Path = tmp_path_factory.mktemp("nearest")
+    how = {} if IS_SOAK else {"voters": (1, 1, 1), "round_trips_ms": (20, 30, 40)}
+    with regions(directory, workers=("us-east",), **how) as rig:
+        yield World(rig, rig.node("us-east"), rig.node("us-east", -1))
+
+
+def test_reads_are_answered_in_their_region_and_show_what_was_just_done_there(world: World) -> None:
+    leader = world.rig.leader()
+    for node in (world.voter, world.worker, leader):
+        for version in (1, 2):
+            definition = one_step("wait_signal", name=f"go{version}")
+            assert (
+                world.ask(node, "POST /v1/workflows", {"id": f"w{node.host}", "workflow": definition}).status
+                < 300
+            )
+            shown = world.ask(node, f"GET /v1/workflows/w{node.host}")
+            assert (shown.body["version"], shown.is_near) == (version, True)
+        id = world.ask(node, "POST /v1/executions", {"workflow": WAITS}).body["id"]
+        listed = world.ask(node, "GET /v1/executions")
+        assert (listed.body["executions"][0]["id"], listed.is_near) == (id, True)
+        world.ask(node, f"POST /v1/executions/{id}/cancel", {})
+        found = world.ask(node, f"GET /v1/executions/{id}")
+        assert (found.body["status"][:6], found.is_near) == ("cancel", True)
+        assert world.ask(node, f"GET /v1/executions/{id}?wait_s=10").body["status"] == "cancelled"
+        assert "event: execution_cancelled" in world.ask(node, f"GET /v1/executions/{id}/events").body
+        assert not world.ask(node, f"GET /v1/executions/{id}?consistency=strong").is_near
+        assert not world.ask(node, "GET /v1/workflows", X_Thaiyyal_Consistency="strong").is_near
+        assert world.ask(node, "GET /v1/executions/no-such").status == 404
+        world.ask(node, "PUT /v1/kv/k", {"value": node.host})
+        assert not world.ask(node, "GET /v1/kv/k").is_near
+    assert world.ask(world.worker, "GET /v1/workflows?consistency=stale").status == 400
+    assert world.ask(world.worker, "GET /v1/workflows", X_Thaiyyal_Consistency="weak").status == 400
+
+
+def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_elsewhere(world: World) -> None:
+    rig, voter, worker = world
+    eu = rig.node("eu-west")
+    reader = world.ask(eu, "POST /v1/access/tokens", {"name": "r", "role": "viewer"}).body["text"]
+    big = {"text": "x" * 100_000}
+    with world.client(eu) as client:
+        ended, waiting = client.run(ECHO, inputs=big), client.start(WAITS)
+        first = client.start(ECHO, idempotency_key="answer lost", tags={"of": "lost"})
+    world.until(lambda: world.ask(worker, f"GET /v1/executions/{first.id}").is_near)
+    world.until(lambda: voter.ask("GET", "/v1/status")["payloads"]["missing"] == 0)
+
+    seen: list[str] = []
+
+    def follow() -> None:
+        with world.client(worker) as follower:
+            seen.extend(event.type for event in follower.events(waiting.id))
+
+    def wait() -> None:
+        with world.client(voter) as waiter:
+            waited.append(waiter.wait(waiting.id, timeout_s=60).status)
+
+    waited: list[str] = []
+    threads = [threading.Thread(target=each, daemon=True) for each in (follow, wait)]
+    for thread in threads:
+        thread.start()
+    world.until(lambda: bool(seen))
+
+    rig.cut("us-east")
+    with world.client(voter, home_s=0.2) as client:
+        # It leaves for a leader that is out of reach: nobody knows its outcome.
+        started = client.start(ECHO, tags={"of": "cut"})
+        assert client.wait(started.id).status == "completed"
+        assert [each.id for each in client.list(tag=("of", "cut")).executions] == [started.id]
+        world.until(lambda: send(worker, "", "GET /readyz").body["status"] == "reads_only")
+        with world.client(worker) as other:
+            assert other.start(ECHO, idempotency_key="answer lost", tags={"of": "lost"}).id == first.id
+            other.signal(waiting.id, "go")
+        for thread in threads:
+            thread.join(30)
+        assert (seen[-1], seen.count(seen[0]), waited) == ("execution_completed", 1, ["completed"])
+
+        for node in (voter, worker):
+            found = send(node, reader, f"GET /v1/executions/{ended.id}")
+            assert (found.body["final_output"], found.is_near) == (big, True)
+            for path in ("whoami", "workflows", "executions", f"executions/{ended.id}/logs", "statistics"):
+                assert send(node, reader, f"GET /v1/{path}").status == 200, path
+            query = {"query": f'{{ execution(id: "{ended.id}") {{ status }} }}'}
+            assert send(node, reader, "POST /v1/graphql", query, Content_Type="application/json").body["data"]
+            assert send(node, reader, "GET /v1/access/tokens").status in (403, 503)
+            assert world.ask(node, "GET /v1/kv/k?consistency=stale").is_near
+            for request, body in (
+                ("POST /v1/executions", {"workflow": ECHO}),
+                ("POST /v1/executions", {"workflow": ECHO, "inputs": {"other": "y" * 100_000}}),
+                ("POST /v1/executions:batch", {"executions": [{"workflow": ECHO}]}),
+                ("PUT /v1/kv/k", {"value": 1}),
+                ("GET /v1/kv/k", None),
+                ("GET /v1/access/tokens", None),
+                (f"GET /v1/executions/{ended.id}?consistency=strong", None),
+                (f"GET /v1/executions/{started.id}", None),
+                (f"GET /v1/executions/{started.id[-10:]}", None),
+            ):
+                status, headers, problem = world.ask(node, request, body)
+                assert (status, problem["code"], headers["Retry-After"]) == (503, "unavailable", "1"), request
+                assert "region us-east is cut off" in problem["detail"]
+                assert problem["elsewhere"]["region"] == "eu-west"
+                assert eu.api in problem["elsewhere"]["addresses"]
+            assert send(node, "", "GET /readyz").status == 503
+            assert send(node, "", "GET /readyz?reads=1").status == 200
+        with (
+            world.client(voter, elsewhere=False, attempts_max=1) as staying,
+            pytest.raises(ApiError) as refused,
+        ):
+            staying.start(ECHO)
+        assert refused.value.region == "eu-west"
+        if not IS_SOAK:
+            return
+
+        assert rig.command(worker, "get", ended.id, "--json").returncode == 0
+        assert "region eu-west answers" in rig.command(worker, "kv", "set", "k", "2").stderr
+        for node in (voter, worker):
+            node.kill()
+        for node in (voter, worker):
+            node.launch()
+
+        def reads_again(node: Node) -> bool:
+            return send(node, reader, f"GET /v1/executions/{ended.id}").is_near
+
+        world.until(lambda: reads_again(voter) and reads_again(worker))
+        assert world.ask(worker, "PUT /v1/kv/k", {"value": 1}).body["elsewhere"]["region"] == "eu-west"
+        rig.heal()
+        world.until(lambda: client.status()["node_id"] == voter.id)
+        assert [each.id for each in client.list(tag=("of", "cut")).executions] == [started.id]
+        assert [each.id for each in client.list(tag=("of", "lost")).executions] == [first.id]
