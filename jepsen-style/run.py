@@ -30,6 +30,7 @@ from lab.cell import Outcome, Plan, run_cell
 from lab.cluster import cluster
 from lab.layout import Layout
 from lab.network import LabRefused
+from lab.nodes import NodeTrouble
 from lab.options import add_regions, faults_of, layout_of, names_in
 from workloads.base import Workload
 from workloads.cancel import Cancel
@@ -97,6 +98,9 @@ def main(given: Sequence[str] | None = None) -> int:
         outcome = one_run(arguments, directory)
     except LabRefused as error:
         print(f"not possible here: {error}", file=sys.stderr)
+        return 3
+    except NodeTrouble as error:
+        print(f"the run failed: {error}", file=sys.stderr)
         return 3
     except Exception:
         traceback.print_exc()

@@ -51,6 +51,7 @@ class Api:
         query: Mapping[str, str] | None = None,
         timeout_s: float = TIMEOUT_S,
         key: str = "",
+        is_strong: bool = False,
         answer_headers: dict[str, str] | None = None,
     ) -> Any:
         """The JSON of the answer. Raises ApiFailed when it certainly had no effect, Unknown.
@@ -60,6 +61,8 @@ class Api:
         headers = {"Authorization": f"Bearer {self._token(node)}", "X-Thaiyyal-Tenant": self._tenant}
         if method in ("PUT", "DELETE"):
             headers["Idempotency-Key"] = key or secrets.token_hex(12)
+        if is_strong:
+            headers["X-Thaiyyal-Consistency"] = "strong"
         if body is not None:
             headers["Content-Type"] = "application/json"
         timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=self.connect_s)
@@ -97,6 +100,8 @@ class Api:
                 if response.status >= 400:
                     _judged(response.status, await response.json(content_type=None))
                 async for line in response.content:
+                    if line.startswith(b"event: problem"):
+                        raise Unknown((await response.content.readline()).decode())
                     if line.startswith(b"data:"):
                         yield json.loads(line[5:])
         except (aiohttp.ClientError, OSError, ValueError) as error:

@@ -63,13 +63,20 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     about += f"{cluster.layout.words()}; " if cluster.layout else ""
     about += f"faults: {', '.join(plan.faults) or 'none'}"
     stands_still = False
+    trouble: BaseException | None = None
     try:
         with ledger(host=net.address(net.client)) as sink:
             asyncio.run(_live(cluster, plan, recorder, sink))
     except* StandsStill:
         stands_still = True
+    except* NodeTrouble as troubles:
+        trouble = troubles
     finally:
         recorder.close()
+    while isinstance(trouble, ExceptionGroup):
+        trouble = trouble.exceptions[0]
+    if trouble is not None and not stands_still:
+        raise trouble
     events = read_history(directory / "history.jsonl")
     parts = {name: [event for event in events if event["workload"] == name] for name in plan.workloads}
     if stands_still:

@@ -17,6 +17,7 @@ from lab.nodes import ROOT, Nodes, NodeTrouble, wait_until
 from lab.shims import Shim, build
 
 OPTIONS: Final = ("--load", "lab_steps", "--slots", "1")
+FAR_LOG_ENTRIES: Final = 300  # a snapshot must reach another region before three newer ones have replaced it
 WHOLE_S: Final = 60.0  # two voters in a row that are new, each well for 10 s before it votes
 
 
@@ -118,7 +119,9 @@ def cluster(
         stack.callback(nodes.close)
         for node in (*nodes.all, nodes.spare):
             node.env["PYTHONPATH"] = f"{ROOT / 'jepsen-style' / 'steps'}:{ROOT}"
-            node.has_session = layout is not None
+            if layout is not None:
+                node.has_session = True
+                node.env["LAB_LOG_ENTRIES"] = str(FAR_LOG_ENTRIES)
             if library is not None:
                 made.shims[node.host] = shim = Shim(library, directory / f"shim{node.host}")
                 node.env |= shim.env

@@ -25,7 +25,9 @@ from pathlib import Path
 from typing import Any, Final
 
 LAB: Final = Path(__file__).resolve().parent
-CHUNK_BYTES: Final = 64 << 10  # a snapshot of the lab's small state is sent in several pieces
+CHUNK_BYTES: Final = (
+    64 << 10
+)  # a snapshot of the lab's small state is sent in several pieces; not between regions
 
 
 def tell_tasks(*_: object) -> None:
@@ -55,7 +57,8 @@ def cut_log_often(entries: int) -> None:
     whole = node.process.main.run_peer
 
     def run_peer(settings: Any, **options: Any) -> None:
-        raft = replace(settings.raft, snapshot_log_entries=entries, snapshot_chunk_bytes=CHUNK_BYTES)
+        chunk_bytes = settings.raft.snapshot_chunk_bytes if "--region" in sys.argv else CHUNK_BYTES
+        raft = replace(settings.raft, snapshot_log_entries=entries, snapshot_chunk_bytes=chunk_bytes)
         whole(replace(settings, raft=raft), **options)
 
     node.process.main.run_peer = run_peer

@@ -88,12 +88,17 @@ class Run:
     async def ask(
         self, method: str, path: str, body: Any = None, *, query: Mapping[str, str] | None = None
     ) -> Any:
-        """For the quiet after the faults, and for what may be sent twice: again while nodes are busy, for a minute."""
+        """For the quiet after the faults, and for what may be sent twice: again while nodes are busy, for a minute.
+
+        What it reads, it reads at the leader.
+        """
         deadline = asyncio.get_running_loop().time() + PATIENCE_S
         nodes = itertools.cycle(self.nodes)
         while True:
             try:
-                return await self.api.call(next(nodes), method, path, body, query=query, timeout_s=30)
+                return await self.api.call(
+                    next(nodes), method, path, body, query=query, timeout_s=30, is_strong=bool(self.regions)
+                )
             except (ApiFailed, Unknown) as error:
                 is_busy = isinstance(error, Unknown) or error.status in (0, 429, 503)
                 if not is_busy or asyncio.get_running_loop().time() > deadline:
@@ -106,9 +111,7 @@ class Run:
         cursor: str | None = ""
         while cursor is not None:
             more = {"cursor": cursor} if cursor else {}
-            page = await self.ask(
-                "GET", "/v1/executions", query={**query, **self.strong, "limit": "500", **more}
-            )
+            page = await self.ask("GET", "/v1/executions", query={**query, "limit": "500", **more})
             found += page["executions"]
             cursor = page["cursor"]
         return found

@@ -91,7 +91,7 @@ class Reads:
             async with gate:
                 began, found = round(run.record.now(), 4), None
                 with contextlib.suppress(ApiFailed):
-                    found = await run.ask("GET", f"/v1/executions/{id}", query={"steps": "1", **run.strong})
+                    found = await run.ask("GET", f"/v1/executions/{id}", query={"steps": "1"})
                 run.record.write(
                     self.name, "read", key=key, node=0, began=began, kind="strong", value=_far(found)
                 )

@@ -1,4 +1,8 @@
-"""What befalls a whole region. Clients and the ledger stand in none: they reach every host that has power."""
+"""What befalls a whole region. Clients and the ledger stand in none: they reach every host that has power.
+
+One region at a time: the next is struck when the cluster says again that it survives the loss of any, which it must
+within HEALTHY_S. Before that the last one is still catching up.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +14,7 @@ from typing import Final
 
 from lab.faults.field import HEALTHY_S, Field
 from lab.nodes import Node, wait_until
+from node.cluster.survival import Vote, fatal_regions
 
 LEADERS_SHARE: Final = 0.5  # so often it is the leader's region, and else any: that one again, too
 SHORT_S: Final = (1.0, 6.0)  # over in the middle of the election, or of the leases
@@ -38,8 +43,7 @@ async def region_lost(field: Field) -> None:
 
 async def region_gone(field: Field) -> None:
     """The leader's region loses its power for good."""
-    first = field.nodes.all[0]
-    await asyncio.to_thread(wait_until, lambda: bool(field.nodes.leader()), HEALTHY_S, "nobody leads", first)
+    await _recovered(field)
     region = (await field.leader()).region
     nodes = field.nodes.in_region(region)
     field.note(f"region gone for good: {region} {[node.host for node in nodes]}")
@@ -90,8 +94,22 @@ def _regions(field: Field) -> list[str]:
 
 async def _region(field: Field) -> str:
     is_leaders, any_other = field.rng.random() < LEADERS_SHARE, field.rng.choice(_regions(field))
+    await _recovered(field)
     leader = await field.leader()
     return leader.region if is_leaders else any_other
+
+
+async def _recovered(field: Field) -> None:
+    """Where the voters stand so that it never says so: until somebody leads. Raises NodeTrouble."""
+    nodes = field.nodes
+    could = not fatal_regions(Vote(node.region, is_witness=node.is_witness) for node in nodes.voters)
+
+    def says_so() -> bool:
+        leader = nodes.leader()
+        return leader is not None and (not could or leader.ask("GET", "/v1/regions")["survives_any_loss"])
+
+    what = "the cluster does not say that it survives the loss of any region"
+    await asyncio.to_thread(wait_until, says_so, HEALTHY_S, what, nodes.all[0])
 
 
 async def _hold(field: Field) -> None:
