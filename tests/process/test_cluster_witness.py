@@ -1,0 +1,176 @@
+"""A witness without the master key beside two voters with it, each in a region of its own. One cluster, whose tests
+follow each other: the last ones break it."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from node.identity.master_keys import new_key_text
+from tests.cluster_process import Cluster, eventually
+from tests.marked import Person, Refused, flow, step
+from tests.node_process import NodeProcess, run_cli
+
+pytestmark = pytest.mark.timeout(300)
+
+MARKER, SECRET, PERSON = "xyzzy-marker-73915", "s3cret-41178", "ada-5521@example.org"
+ECHO = flow(step("echo", "set", values={"said": "{{ inputs.text }}"}), inputs={"text": {"type": "string"}})
+MARKED = flow(
+    step("echo", "set", values={"to": "{{ inputs.email }}"}),
+    inputs={"email": {"type": "string", "class": "personal"}},
+    subject=["inputs.email"],
+)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    made = Cluster(tmp_path_factory.mktemp("witness"))
+    try:
+        made.add("eu", options=("--region", "eu", *for_voters(made)))
+        made.add("us", options=("--region", "us", *for_voters(made)))
+        made.add("ap", options=("--region", "ap", "--role", "witness"))
+        made.wait_formed(voters=3, up=3)
+        yield made
+    finally:
+        made.close()
+
+
+def for_voters(cluster: Cluster) -> tuple[str, ...]:
+    key = cluster.directory / "master.key"
+    if not key.exists():
+        key.write_text(new_key_text(os.urandom(32)))
+    return ("--slots", "1", "--master-key-file", str(key), "--encrypt-payloads")
+
+
+def files_with(node: NodeProcess, text: str) -> list[str]:
+    files = [path for path in (*node.data_dir.rglob("*"), node.log_path) if path.is_file()]
+    return [path.name for path in files if text.encode() in path.read_bytes()]
+
+
+def caught_up(cluster: Cluster, node: NodeProcess) -> None:
+    index = cluster.leader().request("GET", "/v1/status")["raft"]["commit_index"]
+    eventually(
+        lambda: node.request("GET", "/v1/status")["raft"]["applied_index"] >= index,
+        timeout_s=30,
+        what="it has the log",
+    )
+
+
+def test_before_anything_is_sealed_it_takes_no_value_that_the_others_would_seal(cluster: Cluster) -> None:
+    with pytest.raises(Refused, match=r"503 key_missing: .*witness.*ask another node"):
+        Person(cluster.nodes["ap"]).start(ECHO, {"text": MARKER})
+    assert Person(cluster.nodes["eu"]).get("/v1/executions")["executions"] == []
+
+
+def test_neither_its_directory_nor_its_api_shows_what_is_sealed(cluster: Cluster) -> None:
+    at_home, witness = Person(cluster.nodes["eu"]), Person(cluster.nodes["ap"])
+    at_home.send("PUT", "/v1/secrets/bank", {"value": SECRET})
+    ended = [
+        at_home.run(ECHO, {"text": MARKER}),
+        at_home.run(ECHO, {"text": MARKER + "." * 200_000}),
+        at_home.run(MARKED, {"email": PERSON}),
+    ]
+    assert MARKER in json.dumps(ended[0])
+    caught_up(cluster, witness.node)
+    assert files_with(witness.node, ended[0]["id"]), "it has the log"
+    chunks = witness.node.data_dir / "payloads"
+    eventually(lambda: any(path.is_file() for path in chunks.rglob("*")), timeout_s=30, what="the big value")
+    assert [files_with(witness.node, text) for text in (MARKER, SECRET, PERSON)] == [[], [], []]
+    for execution in ended:
+        for path in ("", "?consistency=stale", "/definition"):
+            with pytest.raises(Refused, match=r"503 key_missing: .*witness"):
+                witness.get(f"/v1/executions/{execution['id']}{path}")
+    with pytest.raises(Refused, match=r"503 key_missing: .*witness"):
+        witness.send("PUT", "/v1/secrets/other", {"value": SECRET})
+    assert len(witness.get("/v1/executions")["executions"]) == 3, "what is not sealed it answers"
+
+
+def test_an_erasure_is_confirmed_by_it(cluster: Cluster) -> None:
+    admin = Person(cluster.nodes["us"])
+    erasure = admin.post("/v1/data/erasures", subject=PERSON, why="asked", now=True)
+    path = f"/v1/data/erasures/{erasure['id']}"
+    eventually(lambda: admin.get(path)["status"] == "done", timeout_s=60, what="erased", every_s=0.2)
+
+
+def test_keys_are_made_and_replaced_without_it_and_it_holds_none(cluster: Cluster) -> None:
+    home, witness = cluster.nodes["eu"], cluster.nodes["ap"]
+    assert witness.request("GET", "/.well-known/jwks.json")["keys"]
+    authority = (witness.data_dir / "security" / "ca.crt").read_bytes()
+    assert "the CA is replaced" in run_cli("cert", "rotate-ca", node=home).stderr
+    assert (witness.data_dir / "security" / "ca.crt").read_bytes() != authority
+    assert files_with(witness, "PRIVATE KEY") == ["node.key"]
+    assert len(files_with(cluster.nodes["us"], "PRIVATE KEY")) >= 3
+
+
+def test_it_runs_no_process_keeps_no_tables_and_nobody_misses_that(cluster: Cluster) -> None:
+    witness = cluster.nodes["ap"]
+    voters = witness.request("GET", "/v1/analytics/status")["voters"]
+    assert {each["node"] for each in voters} == {cluster.ids["eu"], cluster.ids["us"]}
+    tasks = Path(f"/proc/{witness.pid}/task").iterdir()
+    assert [child for task in tasks for child in (task / "children").read_text().split()] == []
+    assert not (witness.data_dir / "analytics").exists()
+    assert [line for line in witness.events() if line["level"] in ("warning", "error")] == []
+    findings = json.loads(run_cli("doctor", "--json", node=witness).stdout)["findings"]
+    bad = [each["text"] for each in findings if each["verdict"] in ("warn", "fail")]
+    assert [text for text in bad if cluster.ids["ap"][:6] in text or "key" in text] == []
+
+
+def test_elected_for_its_newest_entries_it_passes_them_on_and_requests_wait_for_the_next(
+    cluster: Cluster,
+) -> None:
+    leader, witness = cluster.leader(), cluster.nodes["ap"]
+    [behind] = [node for node in cluster.alive() if node not in (leader, witness)]
+    behind.kill()
+    waiting = Person(leader).start(flow(step("go", "wait_signal", name="go")), {})
+    leader.kill()
+    with ThreadPoolExecutor() as asking:
+        behind.options = tuple(word for word in behind.options if word not in ("--region", "eu", "us"))
+        behind.launch()
+        asked = asking.submit(Person(witness).get, "/v1/executions?consistency=strong")
+        assert behind.wait_event("node.ready")["region"] in ("eu", "us"), "it keeps its region"
+        assert waiting["id"] in json.dumps(asked.result())
+    Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")
+    assert Person(behind).ended(waiting)["status"] == "completed"
+    assert cluster.leader() is behind
+    status = witness.request("GET", "/v1/status")
+    assert status["raft"]["elections_won_total"] >= 1
+    assert {line["event"] for line in witness.events() if "coordinator." in line["event"]} <= {
+        "coordinator.scrubbed"
+    }
+
+
+def test_when_all_others_are_lost_its_directory_becomes_a_cluster_that_leads_and_opens_values(
+    cluster: Cluster,
+) -> None:
+    witness = cluster.nodes["ap"]
+    ended = Person(cluster.leader()).run(ECHO, {"text": MARKER})
+    cluster.close()
+    done = run_cli("recover", "--single", "--yes", "--data-dir", str(witness.data_dir))
+    assert "without --role witness" in done.stdout, done.stderr
+    witness.options = for_voters(cluster)
+    witness.start()
+    assert MARKER in json.dumps(Person(witness).ended(ended))
+    assert Person(witness).run(ECHO, {"text": "again"})["status"] == "completed"
+    [member] = cluster.members(witness).values()
+    assert (member["region"], member.get("witness", False)) == ("ap", False)
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="make soak")
+def test_a_directory_without_a_region_remembers_only_one_that_the_cluster_takes(cluster: Cluster) -> None:
+    node = cluster.nodes["ap"]
+    node.kill()
+    remembered = node.data_dir / "site.json"
+    remembered.unlink()
+    node.options = ("--region", "eu", *for_voters(cluster))
+    node.launch()
+    assert node.wait() == 2
+    assert "stands in ap, and is started in eu" in node.log_text()
+    assert not remembered.exists()
+    node.options = ("--region", "ap", *for_voters(cluster))
+    node.start()
+    eventually(remembered.exists, timeout_s=30, what="the region is written down")
