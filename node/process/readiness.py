@@ -28,7 +28,7 @@ async def keep_advising(node: Assembly, not_ready: Callable[[], str]) -> None:
         reason = not_ready()
         if leader != watch.leader_id:  # what it waits for is another thing from here on
             since, leader = loop.time(), watch.leader_id
-        if not reason:
+        if not reason or node.links.silence.reason:  # in a drill nobody is to mend anything
             since, said = loop.time(), ""
         elif loop.time() - since >= ADVICE_S:
             advice = advise(_standing(node, reason))
@@ -51,6 +51,8 @@ async def keep_advising(node: Assembly, not_ready: Callable[[], str]) -> None:
 def lacks(node: Assembly) -> str:
     """What keeps a node that has started from accepting starts; "" for nothing."""
     links = node.links
+    if links.silence.reason:
+        return f"this node {links.silence.reason}"
     if links.watch.vicinity is not None and (cut_off := links.watch.vicinity.cut_off()):
         return cut_off
     leader = links.watch.leader_id

@@ -28,7 +28,7 @@ class Drilling(Part):
     async def run(self) -> None:
         """See Part."""
         self._silence.serve(self._listener.hear)
-        await (self._conductor or super()).run()
+        await (super().run() if self._conductor is None else self._conductor.run())
 
     async def close(self) -> None:
         """See Part."""

@@ -30,6 +30,7 @@ from node.features.regions.drills.words import (
     Word,
 )
 from node.links import LinkClass
+from node.sites import site_of
 
 log = logging.getLogger(__name__)
 
@@ -196,11 +197,10 @@ class _Office:
             have_all_told=self._tasks.keys() >= set(drill.up_before),
             away=away,
             may_lead_again=heir is not None
-            and heir.id in there
             and heir.id in node.voters()
             and heir.up
             and not heir.draining
-            and self._region not in leader.state.regions.drained,
+            and site_of(heir.labels).region not in leader.state.regions.drained,
             is_heir_linked=all(each.id in linked for each in leader.members() if each.up),
         )
 
@@ -265,7 +265,10 @@ class _Office:
                 inside=tuple(there),
                 wants_tasks=drill.tasks_repeated is None,
             )
-        self.telling.say(word, there, have_told_tasks=self._tasks)
+        told = set(there)
+        if drill is not None and drill.phase == "returning":
+            told.add(drill.leader_before)  # wherever it stands: its answer says whether it could lead again
+        self.telling.say(word, told, have_told_tasks=self._tasks)
 
     async def leave(self) -> None:
         """A leader outside that has lost its office may have lost its majority: the silent are to know at once."""

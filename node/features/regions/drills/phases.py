@@ -35,6 +35,8 @@ UNHEARD_S: Final = 10.0
 One that has died is down before."""
 COUNTED_AFTER_S: Final = 3.0
 """So long a leader waits for all to tell their tasks."""
+LOOKS_AROUND_S: Final = 5.0
+"""A leader that has just got its office back does not know yet who is up."""
 _NAMES_SHOWN: Final = 5
 
 
@@ -162,7 +164,8 @@ def _bring_back(drill: Drill, seen: Seen) -> Next:
         if seen.is_heir_linked and (is_late or not awaited):
             return Next("speak", HoldWrites(drill.number, "ending"))
         awaited = awaited or f"the links of {drill.leader_before}"
-    if awaited and seen.now - drill.returned_at <= return_s_max:
+    is_new = seen.now - min(seen.led_since, drill.held_at + hold_s_max) < LOOKS_AROUND_S
+    if awaited and (is_new or seen.now - drill.returned_at <= return_s_max):
         return Next("speak", waits_for=awaited)
     return Next("speak", EndDrill(drill.number, _not_as_before(drill, seen)))
 

@@ -42,7 +42,7 @@ class Listener:
             word = msgspec.msgpack.decode(said, type=Word)
         except (msgspec.MsgspecError, RecursionError) as error:
             raise ValueError(str(error)) from None
-        if not self._region or word.region != self._region:
+        if word.kind != "speak" and (not self._region or word.region != self._region):
             raise ValueError("it is for another region")
         quiet = self._quiet
         if word.kind == "be_silent" and not quiet.is_silent and word.term < self._term():

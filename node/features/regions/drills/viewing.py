@@ -63,7 +63,7 @@ def detail(drill: Drill, waits_for: str = "") -> str:
         said.append("all writes wait while the leader changes")
     if drill.phase == "ended" and drill.silent_at is not None:
         said.extend(drill.not_as_before or ["all is as before"])
-    return "; ".join(said) or _PLAIN[drill.phase]
+    return "; ".join(dict.fromkeys(said)) or _PLAIN[drill.phase]
 
 
 _PLAIN: Final = {"preparing": "no write goes there any more", "silent": "its nodes fall silent"}
