@@ -6,8 +6,10 @@ import asyncio
 import threading
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.audit_log.reading import Stretch
+from node.coordinator.state.regions import Drill
 from node.errors import RequestInvalid, Unavailable
 from node.features.audit_streams.outlet import in_flight_bytes_max
 from node.features.audit_streams.questions import DeleteStream, PauseStream
@@ -319,3 +321,21 @@ async def test_the_addresses_that_a_name_leads_to_are_checked_too(tmp_path, monk
             await leader.put(f"{scheme}://siem.test:{receiver.port}", by_operator=False)
             assert "--allow-localhost" in (await leader.until(lambda view: view.problem)).problem
             assert not receiver.requests
+
+
+async def test_before_a_drill_changes_the_leader_what_was_sent_is_recorded_and_no_more_is(tmp_path):
+    with web() as receiver:
+        async with leading(tmp_path, commit_s=3600.0) as leader:
+            await leader.put(at(receiver))
+            head = await leader.make(3)
+            await leader.until(lambda view: view.confirmed_up_to == head)
+            assert leader.streamer.sends() == "the audit stream siem"
+            regions = leader.engine.state.regions
+            drill = regions.put_drill(Drill(1, "eu", 10.0, "ann", 0.0, "n1", (), (), writes="ending"))
+            await leader.until(lambda view: not leader.streamer.sends())
+            assert leader.row.progress.whole_up_to == head
+            later = await leader.make(2)
+            await asyncio.sleep(0.2)
+            assert receiver.numbers() == span(1, head)
+            regions.put_drill(replace(drill, writes="free"))
+            await leader.until(lambda view: view.confirmed_up_to == later)

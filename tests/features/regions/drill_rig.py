@@ -1,0 +1,290 @@
+"""Drills in virtual time: the real coordinators, agents and both sides of a drill, over the log and the task links of
+dispatch_rig. Who reaches whom, and elections, are played here."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import AsyncIterator, Collection
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.regions import Drill
+from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.features.regions.drills.leading import Conductor
+from node.features.regions.drills.silent import Listener
+from node.features.regions.questions import BeginDrill
+from node.sites import Site
+from tests.unit.coordinator.dispatch_rig import Cluster, Worker
+from tests.unit.coordinator.plans import Seg, done, make_plan
+from workflow.messages import StepPolicy, Task
+from workflow.regions import REGION
+
+PLANS = {
+    "write": make_plan([Seg(effect="write")], name="write"),
+    "long": make_plan([Seg(effect="write", policy=StepPolicy(labels={REGION: "us"}))], name="long"),
+    "eu": make_plan([Seg(effect="write", policy=StepPolicy(labels={REGION: "eu"}))], name="eu"),
+    "read": make_plan([Seg(effect="read", policy=StepPolicy(labels={REGION: "us"}))], name="read"),
+}
+SITES = {
+    "eu1": Site("eu"),
+    "eu2": Site("eu"),
+    "us1": Site("us"),
+    "us2": Site("us"),
+    "ap1": Site("ap", is_witness=True),
+    "euw": Site("eu"),
+}
+VOTERS = frozenset(SITES) - {"euw"}
+WAY_S = 0.04
+NOTICED_S = 1.5
+"""Until a silent link is taken for lost."""
+
+
+class Hush:
+    """`Silence` of one node."""
+
+    def __init__(self, world: World, id: str) -> None:
+        self.world = world
+        self.id = id
+        self.reason = ""
+        self.times = 0
+
+    def begin(self, inside: Collection[str], reason: str) -> list[Any]:
+        self.reason = reason
+        self.times += 1
+        self.world.rewire()
+        return self.world.all()[self.id].agent.fall_silent()
+
+    def end(self) -> None:
+        self.reason = ""
+        self.world.all()[self.id].agent.speak_again()
+        self.world.rewire()
+
+    def linked(self, cls: object) -> list[str]:
+        return self.world.net.links[self.id].peers_up()
+
+    async def tell(self, id: str, word: bytes) -> bytes:
+        await asyncio.sleep(0 if id == self.id else WAY_S)
+        if {id, self.id} & self.world.dead or id in self.world.hard_of_hearing:
+            raise Unavailable("no answer")
+        return await self.world.listeners[id].hear(word)
+
+
+class World(Cluster):
+    """`election_s`: how long it takes until another leads."""
+
+    def __init__(self, directory: Path, seed: int) -> None:
+        super().__init__(directory, PLANS, None)
+        self.rng = random.Random(seed)
+        self.election_s = 2.5
+        self.dead: set[str] = set()
+        self.hard_of_hearing: set[str] = set()  # no word of a drill reaches them
+        self.hushes = {id: Hush(self, id) for id in SITES}
+        self.listeners: dict[str, Listener] = {}
+        self.sends = ""  # what the leader has sent itself
+        self.stays = {PLANS["long"].hash, PLANS["read"].hash}  # tasks of these do not end by themselves
+        self._apart_since: dict[frozenset[str], float] = {}
+        self._leaderless_since: float | None = None
+
+    def begin_node(self, id: str) -> None:
+        worker, site = self.all()[id], SITES[id]
+        worker.info = replace(worker.info, labels=site.labels(), slots=0 if site.is_witness else 2)
+        worker.agent.close()
+        worker._begin()
+        worker.pool.behave = lambda task: self._run(worker, task)
+        if site.is_witness:
+            worker.agent.use(None)
+        time = asyncio.get_running_loop().time
+        self.listeners[id] = Listener(self.hushes[id], site.region, lambda: worker.agent.term, time)
+
+    def _run(self, worker: Worker, task: Task) -> None:
+        pool, key = worker.pool, (task.execution_id, task.segment, task.path, task.attempt)
+
+        def finish() -> None:
+            if key in pool.frames:
+                pool.finish(key, done(PLANS["write"], 0))
+
+        if task.plan_hash not in self.stays:
+            asyncio.get_running_loop().call_later(self.rng.uniform(0.1, 3.0), finish)
+
+    # ---- who reaches whom
+
+    def reaches(self, a: str, b: str) -> bool:
+        is_silent = self.hushes[a].reason or self.hushes[b].reason
+        return not {a, b} & self.dead and not (is_silent and SITES[a].region != SITES[b].region)
+
+    def has_majority(self, id: str) -> bool:
+        return sum(self.reaches(id, voter) for voter in VOTERS) >= 3
+
+    def rewire(self) -> None:
+        now = asyncio.get_running_loop().time()
+        for a, b in [(a, b) for a in VOTERS for b in SITES if a < b or b not in VOTERS]:
+            pair = frozenset((a, b))
+            if self.reaches(a, b):
+                if self._apart_since.pop(pair, None) is not None:
+                    self.net.deaf -= {(a, b), (b, a)}
+                    self.net.cut(a, b)
+                    self.net.connect(a, b)
+            elif now - self._apart_since.setdefault(pair, now) > NOTICED_S or pair & self.dead:
+                self.net.cut(a, b)
+            else:
+                self.net.deaf |= {(a, b), (b, a)}
+        was_isolated, self.isolated = self.isolated, bool(self.leader) and not self.has_majority(self.leader)
+        if was_isolated and not self.isolated:
+            self._commit()
+
+    async def elections(self) -> None:
+        while True:
+            await asyncio.sleep(0.1)
+            self.rewire()
+            now = asyncio.get_running_loop().time()
+            if self.leader and not self.isolated:
+                self._leaderless_since = None
+                continue
+            self._leaderless_since = since = self._leaderless_since or now
+            if now - since >= 1.0:
+                self.depose()
+            fit = [id for id in sorted(VOTERS - {"ap1"}) if self.has_majority(id)]
+            if fit and now - since >= self.election_s:
+                self.elect(self.rng.choice(fit))
+
+    def kill(self, id: str) -> None:
+        self.dead.add(id)
+        self.listeners[id].close()
+        self.hushes[id].reason = ""
+        self.all()[id].stop()
+        if id == self.leader:
+            self.depose()
+        self.rewire()
+
+    def revive(self, id: str) -> None:
+        self.begin_node(id)
+        self.dead.remove(id)
+        self.rewire()
+
+    # ---- the node, as a conductor sees it
+
+    def around(self, id: str) -> Any:
+        def standings() -> Any:
+            return SimpleNamespace(
+                standings={voter: SimpleNamespace(working=self.reaches(id, voter)) for voter in VOTERS}
+            )
+
+        async def members() -> list[Any]:
+            status_of = self.nodes[id].workers.status_of
+            return [
+                SimpleNamespace(id=each, status=status_of(each), gossip="alive", vote="") for each in SITES
+            ]
+
+        async def transfer_leadership(to: str) -> None:
+            if not self.has_majority(to):
+                raise Conflict("it does not answer")
+            self.elect(to)
+
+        control = SimpleNamespace(
+            steering=SimpleNamespace(look_again=standings),
+            members=members,
+            transfer_leadership=transfer_leadership,
+        )
+        return SimpleNamespace(
+            node_id=id,
+            site=SITES[id],
+            silence=self.hushes[id],
+            watch=self,
+            voters=lambda: VOTERS,
+            control=lambda: control,
+            background={"streams": SimpleNamespace(sends=lambda: self.sends)},
+        )
+
+    # ---- what tests ask
+
+    @property
+    def row(self) -> Drill:
+        drill = self.nodes["ap1"].coordinator.state.regions.last_drill
+        assert drill is not None
+        return drill
+
+    @property
+    def silent(self) -> set[str]:
+        return {id for id, hush in self.hushes.items() if hush.reason}
+
+    async def drill(self, region: str, for_s: float = 10.0) -> None:
+        await BeginDrill(region, for_s).answer(self.coordinator, False)
+
+    async def when(self, condition: Any, within_s: float = 150.0) -> None:
+        end = asyncio.get_running_loop().time() + within_s
+        while not condition():
+            assert asyncio.get_running_loop().time() < end, f"did not happen in time: {self.row}"
+            await asyncio.sleep(0.05)
+
+    async def report(self) -> Drill:
+        await self.when(lambda: self.row.phase == "ended")
+        return self.row
+
+    @contextlib.asynccontextmanager
+    async def paying(self) -> AsyncIterator[None]:
+        """Writes are started all the time. Afterwards each has completed, and was started once."""
+        ids: list[str] = []
+
+        async def pay() -> None:
+            while True:
+                await asyncio.sleep(self.rng.uniform(0.1, 0.5))
+                if self.leader:
+                    request = self.request(self.rng.choice(["write", "write", "eu"]))
+                    with contextlib.suppress(ThaiyyalError):
+                        (view,) = await self.coordinator.start([request])
+                        ids.extend([] if isinstance(view, Exception) else [view.id])
+
+        payer = asyncio.create_task(pay())
+        await asyncio.sleep(2.0)
+        try:
+            yield
+        finally:
+            payer.cancel()
+        assert {(await self.ended(id, 120.0)).status for id in ids} == {"completed"}
+        assert {count for key, count in self.starts().items() if key[0] in ids} == {1}
+
+
+@contextlib.asynccontextmanager
+async def world_of(directory: Path, seed: int = 1) -> AsyncIterator[World]:
+    """2-2-1 and a worker at home; eu1 leads."""
+    world = World(directory, seed)
+    for id in SITES:
+        (directory / id).mkdir(parents=True)
+        if id in VOTERS:
+            ways = SimpleNamespace(
+                region=SITES[id].region, is_spread=False, to_region=lambda region: WAY_S, way_s=lambda: WAY_S
+            )
+            world.add_voter(id, feature_level=LEVEL).coordinator.leader.placing.ways = ways
+        else:
+            world.add_worker(id)
+        world.begin_node(id)
+    conductors = [Conductor(world.around(id), node.coordinator) for id, node in world.nodes.items()]
+    world.elect("eu1")
+    await world.until(lambda: world.remote.status_of("eu1") == "up")
+    await world.admit(*list(SITES)[1:])
+    await world.until(lambda: all(world.remote.status_of(id) == "up" for id in SITES))
+    await world.coordinator.raise_level()
+    running = [
+        asyncio.create_task(work) for work in (world.elections(), *(each.run() for each in conductors))
+    ]
+    try:
+        yield world
+        assert not any(task.done() for task in running), [task for task in running if task.done()]
+        check_invariants(world.nodes["ap1"].coordinator.state)
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running)
+        for id, worker in world.all().items():
+            worker.agent.close()
+            world.listeners[id].close()
+        for node in world.nodes.values():
+            await node.workers.close()
+            await node.coordinator.close()

@@ -1,0 +1,236 @@
+"""Drills from the request to the report, in virtual time (drill_rig.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+
+import pytest
+
+from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.regions.drills.phases import hold_s_max, prepare_s_max
+from node.features.regions.drills.words import PATIENCE_S
+from node.features.regions.questions import BeginDrill, DrainRegion, StopDrill, doings
+from tests.features.regions.drill_rig import PLANS, SITES, world_of
+from tests.unit.coordinator.dispatch_rig import virtual
+from tests.unit.coordinator.plans import done
+
+EU = {"eu1", "eu2", "euw"}
+
+
+def detail(world) -> str:
+    return doings(world.coordinator).drills[0].detail
+
+
+@virtual
+async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_doubt(tmp_path):
+    async with world_of(tmp_path) as world, world.paying():
+        world.election_s = 6.0  # longer than any lease
+        await world.drill("eu", 20)
+        await world.when(lambda: world.row.took_over)
+        assert world.silent == EU
+        assert not world.coordinator.state.regions.holds_writes
+        drill = await world.report()
+        assert (drill.outcome, drill.took_over_region, drill.not_as_before) == ("completed", "us", ())
+        assert drill.pause_s == pytest.approx(6.0, abs=0.3)
+        assert drill.returned_at - drill.silent_at == pytest.approx(20, abs=0.3)
+        assert (world.leader, world.silent) == ("eu1", set())
+        assert detail(world).endswith("of us took over; no task was repeated; all is as before")
+
+
+@virtual
+async def test_without_the_leader_there_is_no_pause_no_write_elsewhere_waits_and_reads_are_repeated(tmp_path):
+    async with world_of(tmp_path) as world, world.paying():
+        await world.start("read")
+        await world.drill("us")
+        drill = await world.report()
+        assert (drill.outcome, drill.pause_s, drill.took_over, drill.held_at) == ("completed", 0.0, "", 0.0)
+        assert (drill.tasks_repeated, world.term) == (1, 1)
+
+
+@virtual
+async def test_a_silent_node_starts_no_task_that_it_was_given_ahead(tmp_path):
+    async with world_of(tmp_path) as world:
+        id = await world.start("read")
+        await world.until(lambda: world.where(id))
+        pool = world.all()[world.where(id)[0]].pool
+        pool.unbegun = set(pool.frames)
+        await world.drill("us")
+        await world.when(lambda: world.silent == {"us1", "us2"})
+        await world.start("read")
+        await asyncio.sleep(5)
+        assert not world.starts()
+
+
+@pytest.mark.parametrize(("region", "patience_s"), [("us", prepare_s_max), ("eu", hold_s_max)])
+@virtual
+async def test_a_write_that_does_not_end_has_it_called_off_and_is_named(tmp_path, region, patience_s):
+    async with world_of(tmp_path) as world:
+        id = await world.start("long")
+        await world.drill(region)
+        await asyncio.sleep(2)
+        assert f"it waits for step s0 of execution {id} on us" in detail(world)
+        drill = await world.report()
+        assert (drill.outcome, drill.silent_at) == ("called_off", None)
+        assert f"step s0 of execution {id}" in drill.reason
+        assert drill.ended_at - drill.asked_at == pytest.approx(patience_s, abs=1)
+        assert not any(hush.times for hush in world.hushes.values())
+        assert (await world.ended(await world.start("eu"))).status == "completed"
+
+
+@virtual
+async def test_it_waits_for_a_write_and_for_what_the_leader_has_sent_itself(tmp_path):
+    async with world_of(tmp_path) as world:
+        id, world.sends = await world.start("long"), "the audit stream siem"
+        await world.drill("eu")
+        await asyncio.sleep(5)
+        pool = world.all()[world.where(id)[0]].pool
+        pool.finish(next(iter(pool.frames)), done(PLANS["long"], 0))
+        await asyncio.sleep(5)
+        assert "it waits for the audit stream siem; all writes wait" in detail(world)
+        world.sends = ""
+        assert (await world.report()).outcome == "completed"
+
+
+@pytest.mark.parametrize("region", ["eu", "us"])
+@virtual
+async def test_it_ends_early_when_a_voter_elsewhere_dies_and_nothing_can_be_committed(tmp_path, region):
+    async with world_of(tmp_path) as world:
+        await world.drill(region, 600)
+        await world.when(lambda: world.row.tasks_repeated is not None)
+        world.kill("ap1")
+        await world.when(lambda: not world.silent, within_s=1.0)
+        drill = await world.report()
+        assert (drill.outcome, drill.reason) == ("ended_early", "voter ap1 of ap has failed")
+
+
+@virtual
+async def test_the_silent_speak_again_by_themselves_when_the_leader_dies_and_stay_so(tmp_path):
+    async with world_of(tmp_path) as world:
+        await world.drill("us", 600)
+        await world.when(lambda: world.row.tasks_repeated is not None)
+        world.kill("eu1")
+        await world.when(lambda: not world.silent, within_s=PATIENCE_S + 0.2)
+        world.revive("eu1")
+        drill = await world.report()
+        assert (drill.outcome, drill.not_as_before, world.leader) == ("ended_early", (), "eu1")
+        assert [world.hushes[id].times for id in ("us1", "us2")] == [1, 1]
+
+
+@virtual
+async def test_a_node_that_restarts_falls_silent_again_and_one_that_stays_down_is_named(tmp_path):
+    async with world_of(tmp_path) as world:
+        await world.drill("eu", 30)
+        await world.when(lambda: world.row.took_over)
+        world.kill("eu2")
+        world.kill("euw")
+        await asyncio.sleep(3)
+        world.revive("eu2")
+        await world.when(lambda: "eu2" in world.silent, within_s=1.5)
+        drill = await world.report()
+        assert (drill.outcome, drill.not_as_before, world.leader) == (
+            "completed",
+            ("not up again: euw",),
+            "eu1",
+        )
+
+
+@virtual
+async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_path):
+    async with world_of(tmp_path) as world:
+        world.hard_of_hearing = {"us2"}
+        await world.drill("us")
+        assert (await world.report()).reason == "it waited 60 s in vain for an answer of us2"
+        world.hard_of_hearing = set()
+        await world.drill("us", 600)
+        await world.until(lambda: world.row.phase == "silent")
+        world.hard_of_hearing = {"us2"}
+        await world.when(lambda: world.row.phase == "returning")
+        world.hard_of_hearing = set()
+        drill = await world.report()
+        assert (drill.outcome, drill.reason, world.silent) == (
+            "ended_early",
+            "us2 did not fall silent",
+            set(),
+        )
+
+
+@virtual
+async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_error(tmp_path):
+    async with world_of(tmp_path) as world, world.paying():
+        await world.drill("eu", 600)
+        await world.when(lambda: world.row.writes == "ending")
+        assert (await StopDrill("eu").answer(world.coordinator, False)).phase == "ended"
+        assert (await StopDrill("eu").answer(world.coordinator, True)).outcome == "stopped"
+        with pytest.raises(NotFound, match="no drill of eu runs"):
+            await StopDrill("eu").answer(world.coordinator, False)
+        await world.drill("eu", 600)
+        await world.when(lambda: world.row.took_over)
+        await StopDrill("eu").answer(world.coordinator, False)
+        drill = await world.report()
+        assert (drill.number, drill.outcome, drill.not_as_before, world.leader) == (2, "stopped", (), "eu1")
+
+
+@virtual
+async def test_it_is_refused_at_once_with_the_reason(tmp_path):
+    async with world_of(tmp_path) as world:
+        for for_s in (9.9, 3601, -1, math.nan, math.inf):
+            with pytest.raises(RequestInvalid, match="a drill lasts 10 s to 60 min"):
+                await world.drill("eu", for_s)
+        with pytest.raises(NotFound, match="there is no region 'mars'; there are: ap, eu, us"):
+            await world.drill("mars")
+        world.kill("us2")
+        with pytest.raises(Conflict, match=r"2 of 5 voters would be left, and 3 are needed\. Bring us2 back"):
+            await world.drill("eu")
+        first = await BeginDrill("ap", 10, "once").answer(world.coordinator, False)
+        assert (await BeginDrill("ap", 10, "once").answer(world.coordinator, True)).number == first.number
+        with pytest.raises(Conflict, match="only one drill runs at a time: the drill of ap runs"):
+            await world.drill("us")
+        assert (await world.report()).outcome == "completed", "a voter that was missing before is no news"
+
+
+@virtual
+async def test_a_drain_tells_how_far_it_is(tmp_path):
+    async with world_of(tmp_path) as world:
+        id = await world.start("long")
+        await world.until(lambda: world.where(id))
+        await DrainRegion("us").answer(world.coordinator, False)
+        waiting = await world.start("read")
+        drain = await DrainRegion("us").answer(world.coordinator, False)
+        assert (drain.drained, drain.leads, drain.tasks_left, drain.steps_waiting) == (False, False, 1, 1)
+        assert drain.detail.startswith(
+            "the leader is elsewhere; 1 task left; 1 step that can run nowhere else"
+        )
+        pool = world.all()[world.where(id)[0]].pool
+        pool.finish(next(iter(pool.frames)), done(PLANS["long"], 0))
+        await world.ended(id)
+        assert doings(world.coordinator).drains[0].drained
+        await DrainRegion("us", False).answer(world.coordinator, False)
+        await world.until(lambda: world.where(waiting))
+        drain = await DrainRegion("eu").answer(world.coordinator, False)
+        assert (drain.drained, drain.leads) == (False, True)
+
+
+@pytest.mark.parametrize("seed", range(300 if os.environ.get("THAIYYAL_SOAK") else 6))
+@virtual
+async def test_whoever_dies_at_whatever_moment_the_drill_ends_with_a_reason_and_all_speak(tmp_path, seed):
+    async with world_of(tmp_path, seed) as world:
+        rng = world.rng
+        world.election_s = rng.uniform(1.0, 4.0)
+        await world.start("write")
+        await world.drill(rng.choice(["eu", "eu", "us", "ap"]))
+        phase = ["preparing", "silent", "returning"][seed % 3]
+        await world.when(lambda: world.row.phase in (phase, "ended"))
+        await asyncio.sleep(rng.choice([0.0, rng.uniform(0, 0.3), rng.uniform(0, 5)]))
+        victim = (seed % 6 < 3 and world.leader) or rng.choice(list(SITES))
+        world.kill(victim)
+        await asyncio.sleep(rng.uniform(0.1, 12))
+        world.revive(victim)
+        drill = await world.report()
+        assert drill.outcome
+        assert drill.reason
+        await asyncio.sleep(PATIENCE_S)
+        assert not world.silent
+        assert not [id for id, hush in world.hushes.items() if hush.times > 1 + (id == victim)]
+        assert (await world.ended(await world.start("eu"))).status == "completed"

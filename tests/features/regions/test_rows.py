@@ -1,0 +1,182 @@
+"""Drains, the home and drills in the replicated state."""
+
+from __future__ import annotations
+
+from node.caller import Caller
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit_records import record_of
+from node.coordinator.state.effects import Refused
+from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.regions import DRAINED, DRILLS, HOME, Drained, Drill, Home, drills_kept_max
+from node.features import schema
+from node.features.backup.state import BeginAgain
+from node.features.regions import state as r
+from node.sites import Site
+from tests.unit.coordinator.plans import Machine
+from tests.unit.coordinator.test_members import HASH, answer, member, token
+
+ANN = Caller("ann", "default", "admin", "token")
+
+
+def join(machine: Machine, id: str, site: Site, **more: object) -> None:
+    m = member(id, labels=site.labels(), level=LEVEL, **more)
+    if machine.state.membership.members:
+        machine.do(c.Admit(HASH, m))
+    machine.do(
+        c.MemberUp(id, m.address, m.api_address, m.role, m.version, m.slots, m.queues, m.labels, LEVEL)
+    )
+
+
+def spread() -> Machine:
+    machine = Machine()
+    machine.do(token(uses=50))
+    join(machine, "eu1", Site("eu"))
+    join(machine, "us1", Site("us"))
+    join(machine, "ap1", Site("ap", is_witness=True), slots=0)
+    machine.do(c.RaiseLevel(LEVEL))
+    return machine
+
+
+def drain(region: str, on: bool = True) -> r.DrainRegion:
+    return r.DrainRegion(region, on, "ann")
+
+
+def drill(region: str, operation: str = "") -> r.BeginDrill:
+    return r.BeginDrill(region, 10.0, "ann", "eu1", ("ap1", "eu1", "us1"), (), operation)
+
+
+def refused(machine: Machine, command: c.Command) -> str:
+    revision = machine.state.regions.revision
+    found = answer(machine, command)
+    assert isinstance(found, Refused), found
+    assert machine.state.regions.revision == revision
+    return f"{found.code}: {found.message}"
+
+
+def test_a_region_is_drained_since_the_first_time_also_for_nodes_that_join_later():
+    machine = spread()
+    assert answer(machine, drain("eu")) == Drained(1000.0, "ann")
+    assert answer(machine, r.DrainRegion("eu", True, "bob"), after=5) == Drained(1000.0, "ann")
+    join(machine, "eu2", Site("eu"))
+    regions = machine.state.regions
+    assert (regions.takes_tasks("eu"), regions.takes_writes("eu"), regions.takes_tasks("us")) == (
+        False,
+        False,
+        True,
+    )
+
+
+def test_undrain_leaves_the_drain_of_a_member_and_works_for_a_region_without_members():
+    machine = spread()
+    machine.do(c.DrainMember("eu1", True), drain("eu"), drain("ap"), c.RemoveMember("ap1"))
+    machine.do(drain("eu", False), drain("ap", False))
+    assert not machine.state.regions.drained
+    assert machine.state.membership.members["eu1"].draining
+
+
+def test_of_two_drains_at_once_the_second_is_refused_as_a_witness_does_not_lead():
+    machine = spread()
+    first, second = machine.do(drain("eu"), drain("us")).answers
+    assert isinstance(first, Drained)
+    assert second.message == (
+        "us cannot be drained: it is the last region that can lead (a witness does not). "
+        "First undrain eu, or bring up a voter in another region"
+    )
+
+
+def test_the_last_region_that_runs_tasks_is_not_drained_and_those_that_are_down_do_not_count():
+    machine = spread()
+    machine.do(c.PauseMember("us1", True, "ann", ""))
+    assert "the last region that runs tasks" in refused(machine, drain("eu"))
+    machine.do(c.PauseMember("us1", False, "ann", ""), c.MemberDown("us1"))
+    assert "the last region that can lead" in refused(machine, drain("eu"))
+    assert "none of its nodes is up" in refused(machine, drill("us"))
+
+
+def test_an_unknown_region_the_only_one_and_a_cluster_without_any_are_refused():
+    assert refused(spread(), drain("mars")) == "not_found: there is no region 'mars'; there are: ap, eu, us"
+    assert refused(spread(), drain("", False)).startswith("not_found")
+    plain, alone = Machine(), Machine()
+    join(plain, "n1", Site())
+    join(alone, "n1", Site("eu"))
+    for command in (drain("eu"), drill("eu")):
+        assert "this cluster has no regions: start its nodes with --region" in refused(plain, command)
+        assert "it is the only region" in refused(alone, command)
+
+
+def test_in_a_drill_nothing_is_drained_and_no_drill_leaves_only_drained_regions():
+    machine = spread()
+    machine.do(drill("ap"))
+    assert "the drill of ap runs" in refused(machine, drain("eu"))
+    machine.do(r.StopDrill("ap", "ann"), drain("us"))
+    assert "eu cannot be drilled: it is the last region that can lead" in refused(machine, drill("eu"))
+
+
+def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_changes():
+    machine = spread()
+    regions = machine.state.regions
+
+    def after(command: c.Command) -> tuple[bool, bool, bool]:
+        assert isinstance(answer(machine, command), Drill)
+        assert regions.takes_tasks("eu")
+        return regions.takes_writes("eu"), regions.takes_writes("us"), regions.no_write_is_out
+
+    assert after(drill("eu")) == (False, True, False)
+    assert "handed out meanwhile" in refused(machine, r.HoldWrites(1, "ended"))
+    assert after(r.HoldWrites(1, "ending")) == (False, False, False)
+    assert after(r.HoldWrites(1, "ended")) == (False, False, True)
+    assert after(r.FallSilent(1)) == (False, False, True)
+    assert after(r.NotePause(1, 1.5, "us1")) == (False, True, False)
+    assert after(r.WindUpDrill(1, "completed", "it lasted")) == (False, True, False)
+    assert after(r.EndDrill(1, ())) == (True, True, False)
+
+
+def test_a_step_of_a_drill_that_a_person_has_ended_meanwhile_changes_nothing():
+    machine = spread()
+    machine.do(drill("eu"), r.StopDrill("eu", "ann"), drill("eu"))
+    assert "drill 1 is not preparing any more" in refused(machine, r.FallSilent(1))
+    machine.do(r.FallSilent(2), r.StopDrill("eu", "ann"))
+    refused(machine, r.WindUpDrill(2, "completed", "it lasted"))
+    assert answer(machine, r.StopDrill("eu", "bob")).reason == "ann ended it"
+
+
+def test_only_the_last_drills_are_kept():
+    machine = spread()
+    for _ in range(drills_kept_max + 2):
+        machine.do(drill("eu"), r.StopDrill("eu", "ann"))
+    assert list(machine.state.regions.drills) == list(range(3, drills_kept_max + 3))
+
+
+def test_what_people_ask_for_is_in_the_audit_log_of_the_cluster():
+    machine = spread()
+    fx = machine.do(drain("eu"), drain("eu", False), drill("eu"), r.StopDrill("eu", "ann"), by=ANN)
+    records = [record_of(row.record) for row in fx.audited]
+    assert [(each.action, each.about) for each in records] == [
+        ("drainRegion", "on"),
+        ("drainRegion", "off"),
+        ("drillRegion", "for 10 s"),
+        ("endDrill", ""),
+    ]
+    assert {(each.tenant, each.who, each.target) for each in records} == {("", "ann", "eu")}
+
+
+def test_the_store_has_all_rows_and_a_backup_none():
+    machine, loaded = spread(), schema().state()
+    machine.do(drain("ap"), c.SetHome("us"), drill("eu"))
+    for table in (DRAINED, HOME, DRILLS):
+        assert not table.is_copied
+    machine.state.regions.drained.changed = {"ap": None}
+    machine.state.regions.drills.changed = {1: None}
+    for table in (DRAINED, HOME, DRILLS):
+        table.load(loaded, table.take(machine.state)[0])
+    regions = loaded.regions
+    assert (regions.home, list(regions.drained), regions.drill.region) == (Home("us", 1000.0), ["ap"], "eu")
+
+
+def test_a_cluster_that_is_recovered_from_one_voter_has_no_drain_no_home_and_no_drill():
+    machine = spread()
+    machine.do(drain("ap"), c.SetHome("us"), drill("eu"), r.HoldWrites(1, "ending"))
+    machine.do(BeginAgain())
+    regions = machine.state.regions
+    assert (dict(regions.drained), regions.home.region, regions.takes_writes("eu")) == ({}, "", True)
+    assert (regions.last_drill.outcome, regions.last_drill.phase) == ("called_off", "ended")

@@ -1,0 +1,129 @@
+"""A node that falls silent: its links, its gossip, and the word that says for how long."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from gossip import Address, Gossip, Keyring, Settings, State
+from node.cluster.silence import Silence
+from node.errors import Unavailable
+from node.features.regions.drills.silent import Listener
+from node.features.regions.drills.words import Heard, Quiet, Word
+from node.links import LinkClass
+from tests.unit.links.rig import ends, mesh, until
+
+
+def silent(left_s: float = 60.0, *, number: int = 1, term: int = 1) -> Word:
+    return Word(number, "eu", term, "be_silent", left_s, 4.0, ("a",))
+
+
+def test_it_speaks_again_when_the_word_stays_away_and_no_later_word_changes_that():
+    quiet = Quiet()
+    quiet.hear(silent(), 0.0)
+    quiet.hear(silent(57), 3.0)
+    quiet.look(6.9)
+    assert quiet.is_silent
+    quiet.hear(silent(53), 7.0)
+    assert (quiet.is_silent, quiet.why_not) == (False, "no_word")
+    quiet.hear(silent(number=2), 8.0)
+    assert quiet.is_silent
+
+
+def test_it_ends_at_its_time_by_the_own_clock_whatever_later_words_say():
+    quiet = Quiet()
+    for now in range(10):
+        quiet.hear(silent(10), float(now))
+    assert (quiet.is_silent, quiet.speaks_at) == (True, 10.0)
+    quiet.look(10.0)
+    assert (quiet.is_silent, quiet.why_not) == (False, "time")
+
+
+def test_a_word_that_was_overtaken_makes_nobody_silent():
+    quiet = Quiet()
+    quiet.hear(Word(2, "eu", 1, "speak"), 0.0)
+    quiet.hear(silent(number=2), 0.1)
+    quiet.hear(silent(number=1), 0.2)
+    assert not quiet.is_silent
+
+
+async def test_links_to_others_go_unanswered_until_they_time_out_and_those_inside_stay():
+    async with ends("a", "b", "far") as (a, b, far):
+        for end, peer in ((a, "b"), (a, "far"), (far, "a")):
+            end.mesh.want(peer, LinkClass.TASK)
+        await until(lambda: len(a.mesh.peers_up(LinkClass.TASK)) == 2 and far.mesh.is_up("a", LinkClass.TASK))
+        await asyncio.sleep(0.05)  # both have dialled: one link stays
+        far.heard.clear()
+        a.mesh.send("far", LinkClass.TASK, b"queued")
+        a.mesh.keep_among({"a", "b"}, "is silent for a drill of eu")
+        assert far.mesh.send("a", LinkClass.TASK, b"unheard")
+        assert not a.mesh.send("far", LinkClass.TASK, b"unsaid")
+        assert a.mesh.send("b", LinkClass.TASK, b"inside")
+        await until(lambda: "is silent for a drill of eu" in far.status("a").last_error)
+        assert [heard[2][:13] for heard in far.heard] == ["no answer for"]
+        with pytest.raises(Unavailable, match="this node is silent for a drill of eu"):
+            await a.mesh.wait_up("far", LinkClass.TASK, timeout_s=0.05)
+        assert (a.frames, far.frames, b.frames) == ([], [], [("a", b"inside")])
+        a.mesh.keep_among(None)
+        await until(lambda: far.mesh.send("a", LinkClass.TASK, b"again") and a.frames)
+
+
+async def test_a_link_that_the_other_side_has_not_given_up_yet_is_made_anew():
+    async with ends("a", "far") as (a, far):
+        a.mesh.want("far", LinkClass.TASK)
+        await until(lambda: a.heard and far.heard)
+        a.mesh.keep_among({"a"}, "is silent")
+        a.mesh.keep_among(None)
+        await until(lambda: len(far.heard) == 3)
+        assert [heard[0] for heard in far.heard] == ["up", "down", "up"], "frames may have been lost between"
+
+
+async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
+    settings = Settings(
+        probe_period_s=0.05, probe_timeout_s=0.02, gossip_period_s=0.01, rejoin_period_s=600.0
+    )
+    common = {"keyring": Keyring([b"k" * 32]), "cluster_id": "c", "bind": Address("127.0.0.1", 0)}
+    async with (
+        Gossip(node_id="a", settings=settings, **common) as a,
+        Gossip(node_id="far", settings=settings, seeds=[str(a.address)], **common) as far,
+    ):
+
+        def both_are(state: State) -> bool:
+            return {getattr(row, "state", None) for row in (a.get("far"), far.get("a"))} == {state}
+
+        await until(lambda: both_are(State.ALIVE))
+        a.keep_among({"a"})
+        await until(lambda: both_are(State.DEAD), timeout_s=20)
+        a.keep_among(None)
+        await until(lambda: both_are(State.ALIVE))
+
+
+async def test_a_silent_node_takes_the_word_of_voters_only_and_none_that_makes_no_sense():
+    meshes = [mesh("a", tls=True), mesh("leader", tls=True), mesh("worker", tls=True, role="worker")]
+    gossip = SimpleNamespace(keep_among=lambda ids: None, get=lambda id: None)
+    a, leader, worker = (Silence(each, gossip) for each in meshes)
+    listener = Listener(a, "eu", lambda: 5)
+    a.serve(listener.hear)
+    try:
+        port = await meshes[0].listen("127.0.0.1", 0)
+        for each in meshes[1:]:
+            each.set_address("a", f"127.0.0.1:{port}")
+        encode = msgspec.msgpack.encode
+        with pytest.raises(Unavailable, match="answered 403"):
+            await worker.tell("a", encode(silent(term=5)))
+        elsewhere = Word(1, "us", 5, "be_silent", 10, 4)
+        for word in (b"\xc1", *map(encode, (silent(1e9, term=5), silent(term=4), elsewhere))):
+            with pytest.raises(Unavailable, match="answered 400"):
+                await leader.tell("a", word)
+        assert not a.reason
+        assert msgspec.msgpack.decode(await leader.tell("a", encode(silent(term=5))), type=Heard).is_silent
+        assert a.reason == "is silent for a drill of eu"
+        await leader.tell("a", encode(Word(1, "eu", 5, "speak")))
+        assert not a.reason
+    finally:
+        listener.close()
+        for each in meshes:
+            await each.close()
