@@ -52,6 +52,7 @@ from node.coordinator.state import (
     keyed,
     members,
     payloads,
+    regions,
     rights,
     state,
     trust,
@@ -95,6 +96,7 @@ from node.features.marks import leftovers, older, recipes
 from node.features.optimizing.expecting import inquiries as expecting
 from node.features.packages.machines import Machines
 from node.features.packages.questions import Needs, OnNode
+from node.features.regions.drills import words
 from node.features.rules import past
 from node.features.schedules import rows as schedules
 from node.features.schedules import views as due_times
@@ -288,6 +290,7 @@ FAMILIES: Final[dict[str, Family]] = {
     "forks": Family((), (operations.Fork, operations.Forecast, state.Kept, state.Brought)),
     "catalogues": Family((), (catalogues.Head, MadeFrom)),
     "samples": Family((), (verdicts.GetVerdict, verdicts.VerdictFound, SampleDrawn)),
+    "drills": Family((), (regions.Drained, regions.Home, regions.Drill, words.Word, words.Heard)),
     "rules": Family((), (rights.RuleText, past.Past)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),

@@ -33,7 +33,7 @@ from node.bundles import job as bundle_job
 from node.bundles import making as bundle_making
 from node.bundles import names as value_names
 from node.bundles import reading as bundle_reading
-from node.cluster import asking, facts, lens, placing, rotating, steering, trust_wire, voters_clocks
+from node.cluster import asking, facts, lens, placing, rotating, silence, steering, trust_wire, voters_clocks
 from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control_settings import ControlSettings
 from node.cluster.engine_server import ServerSettings
@@ -53,6 +53,7 @@ from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state import breakpoints, node_time, usage
+from node.coordinator.state import regions as region_rows
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.store import recording_rows
 from node.features.access.background import AccessServiceSettings
@@ -98,6 +99,8 @@ from node.features.optimizing.trying.inquiries import compared_executions_max
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
+from node.features.regions.drills import phases as drills
+from node.features.regions.drills import words as drill_words
 from node.features.schedules.triggers import ledger, peeking
 from node.features.schedules.triggers import rows as triggers
 from node.features.secrets import fetching, places, store
@@ -684,6 +687,24 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("JOINING_S", lens.JOINING_S, "a node that was admitted and has not reported is `joining` so long"),
     ("ACTIONS_PER_LOOK_MAX", steering.ACTIONS_PER_LOOK_MAX, "changes of voters in one look of the autopilot"),
     ("STEPS_MAX", placing.STEPS_MAX, "changes of voters that the autopilot looks ahead, with regions"),
+    ("drill_s_min", region_rows.drill_s_min, "the shortest drill of a region"),
+    ("drill_s_max", region_rows.drill_s_max, "the longest"),
+    ("drills_kept_max", region_rows.drills_kept_max, "reports of drills; the oldest is forgotten"),
+    ("drill.prepare_s_max", drills.prepare_s_max, "for the writes in its region; then it is called off"),
+    (
+        "drill.hold_s_max",
+        drills.hold_s_max,
+        "all writes wait for those that run, before it changes the leader",
+    ),
+    ("drill.return_s_max", drills.return_s_max, "for its nodes to be up again; then it ends, and names them"),
+    ("drill.PATIENCE_S", drill_words.PATIENCE_S, "a silent node that no leader tells to go on speaks again"),
+    (
+        "drill.ELECTION_PATIENCE_S",
+        drill_words.ELECTION_PATIENCE_S,
+        "the same while the next leader is elected",
+    ),
+    ("drill.tasks_told_max", drill_words.tasks_told_max, "tasks that a silent node names; more are counted"),
+    ("drill.word_bytes_max", silence.word_bytes_max, "of a word to a silent node, and of its answer"),
     ("CERTIFICATE_DAYS", authority.CERTIFICATE_DAYS, "life of a node's certificate, in days"),
     ("AUTHORITY_DAYS", authority.AUTHORITY_DAYS, "life of the cluster's CA, in days"),
     (

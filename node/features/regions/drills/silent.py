@@ -42,6 +42,8 @@ class Listener:
             word = msgspec.msgpack.decode(said, type=Word)
         except (msgspec.MsgspecError, RecursionError) as error:
             raise ValueError(str(error)) from None
+        if not word.is_within_bounds:
+            raise ValueError("its times are out of bounds")
         if word.kind != "speak" and (not self._region or word.region != self._region):
             raise ValueError("it is for another region")
         quiet = self._quiet

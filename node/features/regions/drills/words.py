@@ -9,9 +9,9 @@ drill, whatever it hears.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, Final, Literal
+from typing import Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Struct
 
 from node.coordinator.state.regions import drill_s_max
 from node.worker.messages import TaskKey
@@ -35,10 +35,15 @@ class Word(Struct, frozen=True, array_like=True):
     region: str
     term: int
     kind: Kind
-    left_s: Annotated[float, Meta(ge=0.0, le=drill_s_max)] = 0.0
-    patience_s: Annotated[float, Meta(ge=0.0, le=ELECTION_PATIENCE_S)] = 0.0
+    left_s: float = 0.0  # of the drill
+    patience_s: float = 0.0  # for the next word
     inside: tuple[str, ...] = ()  # the members of the region
     wants_tasks: bool = False
+
+    @property
+    def is_within_bounds(self) -> bool:
+        """No other is taken."""
+        return 0.0 <= self.left_s <= drill_s_max and 0.0 <= self.patience_s <= ELECTION_PATIENCE_S
 
 
 class Heard(Struct, frozen=True, array_like=True):
