@@ -27,6 +27,7 @@ from node.errors import Unavailable
 from node.features import schema
 from node.links.settings import LinkClass
 from node.links.status import LinkStatus
+from node.sites import NOWHERE, Site
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from workflow.steps.base import Settings as LanguageSettings
 from workflow.steps.registry import LEVEL1
@@ -193,6 +194,8 @@ class Node:
             clock=self.clock,
             settings=CoordinatorSettings(feature_level=rig.feature_level),
         )
+        site = rig.sites.get(name, NOWHERE)
+        self.coordinator.may_lead = not site.is_witness
         view = View(rig.links, name)
         self.calls = MemoryCalls(rig.links, name)
         self.calls.serve_stream("admin.backup", self._backup)
@@ -210,6 +213,7 @@ class Node:
             on_left=self._has_left,
             settings=ControlSettings(
                 autopilot=rig.autopilot,
+                is_witness=site.is_witness,
                 patience_s=5.0,
                 view_patience_s=0.3,
                 leave_poll_s=0.02,
@@ -270,6 +274,7 @@ class Rig:
         self.links = Links()
         self.tasks = Tasks(self.links)
         self.nodes: dict[str, Node] = {}
+        self.sites: dict[str, Site] = {}  # of those that have one, before they start
         self.feature_level = LEVEL
         self.compile_payload: Compile = language_compiler(LEVEL1, LanguageSettings())
 
@@ -283,7 +288,7 @@ class Rig:
         """A node is let in; one with role worker is a name and nothing more."""
         leader = await self.leader()
         _secret, token = await leader.coordinator.create_token("any", 60, 1)
-        await leader.coordinator.admit(token.hash, member(name, role, slots))
+        await leader.coordinator.admit(token.hash, member(name, role, slots, self.sites.get(name, NOWHERE)))
         if role == "worker":
             self.links.calls.setdefault(name, MemoryCalls(self.links, name))
             await self.report(name, role, slots)
@@ -303,7 +308,7 @@ class Rig:
 
     async def report(self, name: str, role: str = "voter", slots: int = 2) -> None:
         leader = await self.leader()
-        known = member(name, role, slots)
+        known = member(name, role, slots, self.sites.get(name, NOWHERE))
         await leader.coordinator.member_up(
             id=known.id,
             address=known.address,
@@ -313,6 +318,7 @@ class Rig:
             slots=known.slots,
             queues=known.queues,
             labels=known.labels,
+            level=known.level,
         )
 
     async def leader(self) -> Node:
@@ -355,5 +361,8 @@ class Rig:
             await node.stop()
 
 
-def member(name: str, role: str = "voter", slots: int = 2) -> Member:
-    return Member(name, f"{name}.test:7411", f"{name}.test:7410", role, "1.0", slots, None, {})  # type: ignore[arg-type]
+def member(name: str, role: str = "voter", slots: int = 2, site: Site = NOWHERE) -> Member:
+    level = 1 if site == NOWHERE else LEVEL
+    return Member(
+        name, f"{name}.test:7411", f"{name}.test:7410", role, "1.0", slots, None, site.labels(), level=level
+    )  # type: ignore[arg-type]

@@ -19,8 +19,9 @@ from cli.addresses import host_and_port, is_loopback
 from cli.held import held_options_with, when_held
 from cli.members import vote_text
 from cli.options import Duration, json_option, node_option
-from cli.output import note, print_json, range_text
+from cli.output import note, one_line, print_json, range_text
 from cli.questions import ask
+from cli.survival_lines import holds_a_region
 from thaiyyal.client import Client
 from thaiyyal.cluster import Member
 
@@ -75,6 +76,8 @@ def command(
     else:
         note(f"{member.id} at {member.address} drains: {_running(member)}; take it back with: "
              f"thaiyyal-node drain {member.id} --off")  # fmt: skip
+    if not as_json and not off and holds_a_region(member):
+        note(one_line(member.detail))
 
 
 def _running(member: Member) -> str:
@@ -93,7 +96,7 @@ def how_to_leave(member: Member) -> str:
 
 async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Member:
     deadline = time.monotonic() + timeout_s
-    told = None
+    told, detail = None, ""
     while not member.drained:
         if not member.draining:
             raise exits.Stop(f"somebody took the drain of {member.id} back", exits.NOT_OK)
@@ -101,6 +104,9 @@ async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Mem
         if state != told:
             note(f"{member.id}: {_running(member)}, {vote_text(member)}")
             told = state
+        if holds_a_region(member) and member.detail != detail:
+            detail = member.detail
+            note(one_line(detail))
         if time.monotonic() >= deadline:
             raise exits.Stop(
                 f"{member.id} is not drained after {timeout_s:g} s: {member.running} tasks run, it is a "

@@ -12,6 +12,7 @@ from cli.held import held_options
 from cli.options import confirm, json_option, node_option, yes_option
 from cli.output import note, print_json
 from cli.questions import ask
+from cli.survival_lines import holds_a_region
 from thaiyyal.client import Client
 from thaiyyal.cluster import Cluster, Member
 
@@ -45,3 +46,6 @@ def command(yes: bool, addresses: list[str], as_json: bool) -> None:
         print_json({"leaving": left})
     else:
         note(f"{left} leaves: it drains, then its process ends")
+        if holds_a_region(here):
+            note("it keeps its vote until that can move without a region's loss becoming fatal: `thaiyyal-node status` "
+                 "says if a node has to be started for that")  # fmt: skip

@@ -158,11 +158,11 @@ class _Search:
             found: dict[_Counts, tuple[int, tuple[Step, ...]]] = {}
             for counts, (risk, steps) in front.items():
                 for step, after in self._moves(counts, left):
-                    losses = self._survived(after)[1]
+                    fatal, losses = self._survived(after)
                     if losses < 0:
                         continue
-                    if risk == _NARROW and sum(counts) == 4 and len(steps) == 1 and not step.is_promotion:
-                        continue
+                    if risk == _NARROW and sum(counts) == 4 and len(steps) == 1 and (fatal or sum(after) < 5):
+                        continue  # four are passed only on the way to five that survive
                     worst = max(risk, _THIN if losses < losses_min else _SAFE)
                     if not self._is_bold and not self._is_safe(counts, after):
                         if steps or not self._may_pass(step):

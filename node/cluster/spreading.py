@@ -6,8 +6,8 @@ The rules, beside 1, 5 and 6 of `autopilot.py`
  1. A way is begun when all of its newcomers are ready, so that its even numbers last a commit each. For newcomers
     that are not ready in time it makes do with those that are.
  2. A way that mends something is gone at once; one by which votes only stand better, after `home_after_s` in which
-    all voters worked. So long the leader waits, too, before it returns home. A cluster that is being formed does both
-    after `stable_s`.
+    all voters worked and no region was drained. So long the leader waits, too, before it returns home. A
+    cluster that is being formed does both after `stable_s`.
  3. Where no way is safe it waits, and says which node would make one.
  4. While a drill runs no vote changes, and only a leader that drains moves.
 """
@@ -204,6 +204,7 @@ class _Look:
 
     def _timed(self, waits: Waits) -> Waits:
         is_free = self._regions.drill is None
+        could_be_better = bool(self._hoped.changes) and not self._regions.drained
         is_sound = is_free and not self._hoped.is_needed
         failing = {seat.region for seat in self._voters if not self._works(seat)}
         # A voter at home that is lost for good does not keep the leader away for ever.
@@ -215,9 +216,7 @@ class _Look:
         )
         return replace(
             waits,
-            better_since=self._since(
-                waits.better_since, is_sound and not failing and bool(self._hoped.changes)
-            ),
+            better_since=self._since(waits.better_since, is_sound and not failing and could_be_better),
             abroad_since=self._since(waits.abroad_since, is_sound and is_home_well and bool(self._at_home)),
             slow_since=self._since(waits.slow_since, is_free and bool(self._faster)),
         )
@@ -265,7 +264,7 @@ class _Look:
         """For the way ahead; for the next one, if those that are away stay so; then as far as votes are unfilled."""
         wanted = self._hoped.newcomers if self._is_due else []
         foreseen = self._route(self._lives, self.settings.heir_after_s)
-        wanted += foreseen.newcomers if foreseen.is_needed else []
+        wanted += [id for id in foreseen.newcomers if foreseen.is_needed or self._seats[id].vote == "learner"]
         groups = self._groups(self._lives, self.settings.heir_after_s)
         kept = sum(group.voting for group in groups if group.kind in ("good", "away"))
         spare = [seat for group, seats in groups.items() for seat in seats[group.voting :]]
@@ -284,12 +283,12 @@ class _Look:
         if self._regions.drill is None:
             if self._leader.region in self._regions.drained:
                 lasting = leading.lasting_heirs(self._now, self._regions, self._memory)
-                yield from _hand_over(lasting, f"{called(self._leader.region)} is drained")
+                yield from self._hand_over(lasting, f"{called(self._leader.region)} is drained")
             yield from self._voter_changes(heirs)
             if self._has_lasted(self.waits.slow_since, self.settings.slow_after_s):
-                yield from _hand_over(self._faster, f"{called(self._leader.region)} is slow")
+                yield from self._hand_over(self._faster, f"{called(self._leader.region)} is slow")
             if self._has_lasted(self.waits.abroad_since, self._quiet_s):
-                yield from _hand_over(self._at_home, f"{self._regions.home} is home")
+                yield from self._hand_over(self._at_home, f"{self._regions.home} is home")
             yield from ((action, "") for action in self._learner_changes())
         yield from ((action, "") for action in new_addresses(self._now))
 
@@ -321,7 +320,13 @@ class _Look:
             yield route.changes[0], ""
         else:
             staying = [seat for seat in heirs if Remove(seat.id) not in route.changes]
-            yield from _hand_over(staying, "this node is to give up its vote")
+            yield from self._hand_over(staying, "this node is to give up its vote")
+
+    def _hand_over(self, heirs: list[Seat], why: str) -> Iterator[_Wish]:
+        """Not to one that is about to lose its vote: it would hand back."""
+        for seat in heirs:
+            if not self._is_due or Remove(seat.id) not in self._hoped.changes:
+                yield HandOver(seat.id), f"hands leadership to {seat.id}, because {why}"
 
     def _learner_changes(self) -> Iterator[Action]:
         settings = self.settings
@@ -345,8 +350,9 @@ class _Look:
         if self._regions.drill is not None:
             return f"a drill of {called(self._regions.drill)} runs: no vote changes until it has ended"
         texts = [seat_outlook(seat, self._memory, self._at, self.settings) for seat in self._voters]
-        for seat in map(self._seats.__getitem__, self._hoped.newcomers if self._is_due else []):
-            if not self._may_vote_now(seat):
+        awaited = self._hoped.newcomers if self._is_due else []
+        for seat in map(self._seats.__getitem__, self._to_learn):
+            if not self._may_vote_now(seat) and (seat.id in awaited or not self._is_hopeful(seat)):
                 texts.append(seat_outlook(seat, self._memory, self._at, self.settings))
         if self._is_due and not any(texts) and self._hoped.changes:
             texts.append("votes are about to move")
@@ -388,7 +394,3 @@ class _Look:
                 f"{called(self._leader.region)} is slow: if it stays so, another leads in {left_s:.0f} s"
             )
         return tuple(texts)
-
-
-def _hand_over(heirs: list[Seat], why: str) -> Iterator[_Wish]:
-    return ((HandOver(seat.id), f"hands leadership to {seat.id}, because {why}") for seat in heirs)

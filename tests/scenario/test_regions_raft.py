@@ -1,0 +1,91 @@
+"""Each voter of 2-2-1 is replaced, on real raft cores, and a region is lost at every step of that."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from node.cluster.autopilot import Action, Learn
+from tests.regions_world import TWO_TWO_ONE, RaftWorld
+from tests.seeds import some
+
+pytestmark = pytest.mark.no_cover
+
+WAYS = {
+    "a1": [">a2", "+cw2", "+a3", "-a1", "-cw2"],
+    "a2": ["+cw2", "+a3", "-a2", "-cw2"],
+    "b1": ["+cw2", "+b3", "-b1", "-cw2"],
+    "b2": ["+cw2", "+b3", "-b2", "-cw2"],
+    "cw": ["+cw2", "-cw"],
+}
+"""a1 leads."""
+LOSSES = [
+    (old, step, region, has_arrived)
+    for old, way in WAYS.items()
+    for step, region, has_arrived in product(range(1, len(way) + 1), "abc", (False, True))
+]
+
+
+def replacing(old: str, *, knows_regions: bool = True) -> RaftWorld:
+    """`knows_regions` False: by the autopilot of one region."""
+    heir = {"a": ["a3"], "b": ["b3"], "c": []}[old[0]]
+    helper = ["cw2"] if knows_regions or not heir else []
+    world = RaftWorld(TWO_TWO_ONE, [*heir, *helper], voters=3 if knows_regions else 5)
+    world.knows_regions = knows_regions
+    world.draining.add(old)
+    return world
+
+
+def lose(world: RaftWorld, step: int, region: str, has_arrived: bool) -> None:
+    """Run until `region` is lost: when the leader has written that step, or when all have heard of it."""
+
+    def after(action: Action) -> None:
+        if not isinstance(action, Learn) and len(world.changes()) == step and not world.dead:
+            if has_arrived:
+                world.deliver()
+            world.dead |= world.nodes_in(region)
+
+    world.after_action = after
+    while not world.dead:
+        assert world.at < 20, f"step {step} never came: {world.decision}"
+        world.run(1)
+
+
+def goes_on(world: RaftWorld) -> bool:
+    return any(world.run(1).commits() for _ in range(3))
+
+
+@pytest.mark.parametrize("old", WAYS)
+def test_a_second_node_in_the_witnesses_region_votes_while_a_voter_is_replaced(old: str) -> None:
+    world = replacing(old).run(8)
+    assert world.changes() == WAYS[old]
+    assert world.shape() == "a2 b2 c1"
+    assert world.decision.next == ""
+
+
+@pytest.mark.parametrize("old", WAYS)
+def test_whichever_region_is_lost_at_whichever_step_the_cluster_goes_on(old: str) -> None:
+    for loss in [loss[1:] for loss in LOSSES if loss[0] == old]:
+        world = replacing(old)
+        lose(world, *loss)
+        assert goes_on(world), (loss, world.changes(), world.shape())
+
+
+def test_when_the_lost_region_is_back_the_replacement_is_finished() -> None:
+    for (old, *loss), away_s in some(list(product(LOSSES, (3, 16))), 6):
+        world = replacing(old)
+        lose(world, *loss)
+        assert world.run(away_s).commits()
+        world.dead.clear()
+        assert world.run(20).commits()
+        assert old not in world.voters, (old, loss, away_s, world.decision)
+        assert sorted(count[1] for count in world.shape().split()) == ["1", "2", "2"], (old, loss, away_s)
+
+
+@pytest.mark.parametrize("old", ["a2", "b1"])
+def test_to_add_one_and_then_remove_one_stops_the_cluster_if_their_region_is_lost_between(old: str) -> None:
+    world = replacing(old, knows_regions=False)
+    lose(world, 1, old[0], has_arrived=False)
+    assert world.changes() == [f"+{old[0]}3"]
+    assert not goes_on(world)

@@ -1,0 +1,71 @@
+"""Which region is home."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+from node.cluster.arrivals import Arrivals
+from node.cluster.home import HOUR_S, Work, first_home, named_home
+from node.sites import Site
+
+ABLE = frozenset({"eu", "us"})
+
+
+def after(hours: int, starts: Callable[[int], dict[str, int]], slots: dict[str, int] | None = None) -> str:
+    work, total = Work(), Counter[str]()
+    for hour in range(hours + 1):
+        work.note(hour * HOUR_S, total, slots or {"eu": 8, "us": 8})
+        total = total + Counter(starts(hour))
+    return work.better_than("eu", ABLE)
+
+
+def test_home_moves_after_a_whole_day_with_clearly_more_starts_elsewhere() -> None:
+    assert after(23, lambda hour: {"eu": 10, "us": 30}) == ""
+    assert after(24, lambda hour: {"eu": 10, "us": 30}) == "us"
+    assert after(48, lambda hour: {"eu": 10, "us": 14}) == ""
+    assert after(48, lambda hour: {"eu": 10, "ap": 1000}) == "", "only workers stand there"
+
+
+def test_neither_a_busy_hour_nor_work_that_follows_the_sun_moves_home() -> None:
+    assert after(24, lambda hour: {"eu": 10, "us": 10**6 if hour in (22, 23) else 10}) == ""
+    assert {after(hours, lambda hour: {"eu" if hour % 24 < 12 else "us": 500}) for hours in range(60)} == {""}
+
+
+def test_slots_count_only_where_hardly_anything_is_started() -> None:
+    assert after(24, lambda hour: {"eu": 1}, {"eu": 4, "us": 16}) == "us"
+    assert after(24, lambda hour: {"eu": 50}, {"eu": 4, "us": 16}) == ""
+    assert first_home(ABLE, Counter(eu=3), {"eu": 4, "us": 16}, "eu") == "us"
+    assert first_home(ABLE, Counter(eu=300), {"eu": 4, "us": 16}, "eu") == "eu"
+    assert first_home(ABLE, Counter(), {"eu": 10, "us": 8}, "us") == "us"
+
+
+def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -> None:
+    named = named_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], able=ABLE, chosen="eu")
+    assert named.region == "us"
+    assert named.warnings == [
+        "the nodes disagree about --home: eu (1) and us (2), and us counts. Give all of them the same"
+    ]
+    assert named_home([Site("eu", home="eu"), Site("us", home="us")], able=ABLE, chosen="us").region == "us"
+
+
+def test_a_home_in_which_nobody_could_lead_is_passed_over_with_a_warning() -> None:
+    region, (warning,) = named_home([Site("eu", home="ue")], able=ABLE, chosen="")
+    assert (region, "no node stands there" in warning) == ("", True)
+    region, (warning,) = named_home([Site("eu", home="ap"), Site("ap", True)], able=ABLE, chosen="")
+    assert (region, "where no node may lead" in warning) == ("", True)
+
+
+async def test_starts_count_where_they_arrive_and_not_those_that_the_leader_makes_itself() -> None:
+    arrivals = Arrivals("n1")
+
+    async def start(requests, *, wait_s=0.0):
+        arrivals.here(len(requests))
+        arrivals.passed_on("n1", len(requests))
+        return []
+
+    await start([1, 2])
+    await arrivals.uncounted(start)([1, 2, 3])
+    arrivals.passed_on("n2", 7)
+    arrivals.passed_on("removed", 100)
+    assert arrivals.by_region({"n1": "eu", "n2": "us"}) == {"eu": 2, "us": 7}

@@ -1,0 +1,55 @@
+"""Five nodes in three regions, with real logs and coordinators: what the leader does and answers about them."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from node.errors import Conflict
+from node.sites import Site
+from tests.cluster_rig import AUTOPILOT, Rig
+
+SITES = {
+    "us1": Site("us", home="eu"),
+    "us2": Site("us"),
+    "eu1": Site("eu"),
+    "eu2": Site("eu"),
+    "ap1": Site("ap", is_witness=True),
+}
+
+
+async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_leader(tmp_path: Path) -> None:
+    rig = Rig(tmp_path, replace(AUTOPILOT, settle_s=0.2, replace_after_s=60.0))
+    rig.sites = SITES
+    try:
+        founder = await rig.found("us1")
+        await rig.until(lambda: founder.coordinator.cluster_level() == rig.feature_level)
+        for name in ("us2", "ap1", "eu1", "eu2"):
+            await rig.join(name, slots=0 if SITES[name].is_witness else 2)
+        await rig.until_voters(*SITES)
+        await rig.until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
+        await rig.until(lambda: founder.coordinator.state.regions.home.region == "eu")
+        asked = rig.nodes["us2"].control
+        async with asyncio.timeout(10):
+            while not (outlook := await asked.regions()) or not outlook.survives:
+                await asyncio.sleep(0.01)
+        assert (outlook.home, outlook.home_reason, outlook.missing) == ("eu", "named by --home", [])
+        assert (await asked.view()).voters_wanted == 5
+
+        with pytest.raises(Conflict, match="ap1 is a witness"):
+            await asked.transfer_leadership("ap1")
+        with pytest.raises(Conflict, match="without us1 the cluster does not survive the loss of eu"):
+            await asked.remove("us1", force=False)
+        assert "--region ap --role witness" in (await asked.drain("us1", on=True)).detail
+
+        leader, witness = await rig.leader(), rig.nodes["ap1"].raft
+        assert "ap1" not in leader.control._lens.heirs(leader.control.steering.look_again())
+        elected = witness.status().elections_won_total
+        await leader.raft.transfer_leadership("ap1")
+        await rig.until(lambda: witness.status().elections_won_total > elected and not witness.is_leader)
+        assert (await rig.leader()).name != "ap1"
+    finally:
+        await rig.close()

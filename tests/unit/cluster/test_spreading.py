@@ -1,0 +1,245 @@
+"""Where voters and the leader come to stand. Names and times: tests/regions_world.py."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.cluster import leading, shortfall
+from node.cluster.autopilot import Action, Learn, Promote
+from tests.regions_world import TWO_TWO_ONE, World
+
+
+def grown(nodes: str, *, voters: int = 3, home: str = "a") -> World:
+    first, *others = nodes.split()
+    return World([first], others, voters=voters, home=home).run(12)
+
+
+def missing(world: World, *workers: str) -> str:
+    regions = {*map(world.region, world.members), *workers}
+    return "; ".join(
+        shortfall.missing(world.now(), world.memory, regions=regions, voters=world.settings.voters)
+    )
+
+
+def always_survives(world: World) -> World:
+    def check(action: Action) -> None:
+        assert not world.fatal(), (action, world.voters)
+
+    world.after_action = check
+    return world
+
+
+@pytest.mark.parametrize(
+    ("nodes", "voters", "placed"),
+    [
+        ("a1 a2 a3 b1 b2 b3 cw", 3, "a1 a2 b1 b2 cw"),
+        ("a1 a2 b1 b2 c1 c2", 3, "a1 a2 b1 b2 c1"),
+        ("a1 a2 b1 b2 c1 cw", 5, "a1 a2 b1 b2 cw"),
+        ("a1 a2 b1 c1 c2", 3, "a1 a2 b1 c1 c2"),
+        ("a1 a2 a3 b1 cw", 3, "a1 b1 cw"),
+        ("a1 b1 cw", 3, "a1 b1 cw"),
+        ("a1 a2 a3 a4 b1 b2 b3 b4 cw", 7, "a1 a2 a3 b1 b2 b3 cw"),
+        ("a1 a2 b1 b2 cw", 7, "a1 a2 b1 b2 cw"),
+        ("a1 a2 b1 c1 c2 d1 d2 e1 f1 gw", 3, "a1 a2 c1 c2 gw"),
+        ("a1 b1 c1 d1 e1 f1 g1", 3, "a1 b1 c1 d1 e1"),
+        ("a1 a2 a3 b1 b2 b3", 3, "a1 a2 b1"),
+        ("a1 a2 cw", 3, "a1 a2 cw"),
+        ("a1 bw cw", 3, "a1"),
+        ("a1 aw aw2", 3, "a1"),
+        ("a1 a2 b1 b2 cw", 1, "a1"),
+    ],
+)
+def test_voters_are_placed_as_well_as_the_nodes_allow(nodes: str, voters: int, placed: str) -> None:
+    assert sorted(grown(nodes, voters=voters).voters) == placed.split()
+
+
+@pytest.mark.parametrize("voters", [3, 5, 7])
+def test_a_cluster_of_one_region_grows_into_three_and_no_other_region_is_ever_fatal(voters: int) -> None:
+    world = World([f"a{number}" for number in range(1, voters + 1)], voters=voters).run(3)
+    world.after_action = lambda action: pytest.fail(str(action)) if world.fatal() - {"a"} else None
+    for name in ("b1", "b2", "cw"):
+        world.members.add(name)
+        world.run(8)
+    assert world.run(8).shape() == "a2 b2 c1"
+    assert world.leader == "a1"
+
+
+def test_one_region_is_left_to_the_autopilot_without_regions_also_while_a_removed_node_votes() -> None:
+    world = World(["a1", "a2", "a3"])
+    world.members.remove("a3")
+    assert not leading.has_regions(world.now())
+    assert not leading.has_regions(World(["_1", "_2", "_3"]).now())
+    assert leading.has_regions(World(["_1", "_2", "a3"]).now())
+
+
+def test_one_in_each_region_become_five_only_when_both_newcomers_are_ready() -> None:
+    world = World(["a1", "b1", "cw"], ["a2", "b2"])
+    world.gaps.add("b2")
+    assert world.run(40).shape() == "a1 b1 c1"
+    assert world.decision.next == "the learner b2 copies the history"
+    world.gaps.clear()
+    times = []
+    world.after_action = lambda action: times.append(world.at)
+    assert world.run(5).shape() == "a2 b2 c1"
+    assert times == [times[0]] * 2
+
+
+def test_nodes_that_get_their_regions_one_by_one_end_as_two_two_one() -> None:
+    world = World(["_1", "_2", "_3"], ["_4", "_5"], home="").run(3)
+    for name, region in zip(("_5", "_4", "_3", "_2", "_1"), "cbbaa", strict=True):
+        world.dead.add(name)
+        world.run(2).dead.clear()
+        world.moved[name] = region
+        assert world.run(5).has_leader()
+    assert world.run(10).shape() == "a2 b2 c1"
+
+
+@pytest.mark.parametrize("step", [1, 2, 3])
+@pytest.mark.parametrize("successor", ["a1", "b1", "cw"])
+def test_a_new_leader_in_the_middle_of_a_replacement_finishes_it(step: int, successor: str) -> None:
+    world = always_survives(World(TWO_TWO_ONE, ["a3", "cw2"]))
+    world.draining.add("a2")
+    check = world.after_action
+
+    def elect(action: Action) -> None:
+        check(action)
+        if not isinstance(action, Learn) and len(world.changes()) == step:
+            world.hand_over(successor)
+
+    world.after_action = elect
+    votes = [change for change in world.run(20).changes() if change[0] != ">"]
+    assert votes[:3] == ["+cw2", "+a3", "-a2"]
+    assert len(votes) == 4
+    assert world.shape() == "a2 b2 c1"
+
+
+def test_without_a_safe_order_a_draining_voter_waits_and_it_is_said_what_to_start() -> None:
+    world = always_survives(World(TWO_TWO_ONE, ["a3"]))
+    world.draining.add("a2")
+    assert world.run(40).changes() == []
+    assert "witness, in c or a further region" in world.decision.next
+    assert "--region c --role witness" in world.decision.next
+    assert "without a2 the cluster does not survive the loss of b" in world.decision.next
+    world.members.add("cw2")
+    assert world.run(6).voters == {"a1", "a3", "b1", "b2", "cw"}
+
+
+def test_a_dead_voter_goes_before_its_heir_votes_and_the_heir_has_learnt_meanwhile() -> None:
+    world = World(TWO_TWO_ONE, ["a3", "b3", "cw2"])
+    world.dead.add("b1")
+    assert world.run(9).learners == {"b3"}
+    assert world.changes() == []
+    assert world.run(3).changes() == ["-b1", "+b3"]
+
+
+def test_a_newcomer_that_never_gets_ready_does_not_hold_up_another() -> None:
+    world = World(TWO_TWO_ONE, ["b3", "d1"])
+    world.dead.add("b1")
+    world.gaps.add("b3")
+    assert world.run(40).voters == {"a1", "a2", "b2", "cw", "d1"}
+
+
+@pytest.mark.parametrize("spare", [[], ["a3", "b3"], ["d1", "d2"]])
+@pytest.mark.parametrize("region", "abc")
+def test_a_region_that_was_away_for_long_gets_its_votes_back(region: str, spare: list[str]) -> None:
+    world = World(TWO_TWO_ONE, spare).run(1)
+    world.dead |= world.nodes_in(region)
+    world.run(25)
+    assert len(world.voters - world.dead) > len(world.voters) // 2 + 1, "one more node may be lost"
+    world.dead.clear()
+    assert world.run(60).shape() == "a2 b2 c1"
+    assert world.region(world.leader) == "a"
+
+
+def test_while_the_witness_is_lost_commits_stay_in_two_regions() -> None:
+    world = World(TWO_TWO_ONE, ["a3", "b3"])
+    world.dead.add("cw")
+    assert world.run(40).voters == set(TWO_TWO_ONE)
+    assert "cw (c) does not answer" in missing(world)
+
+
+def test_the_voters_that_a_drill_silences_stay_and_that_time_is_not_counted() -> None:
+    world = World(TWO_TWO_ONE, ["a3", "d1", "d2"])
+    world.drill, world.dead = "b", {"b1", "b2"}
+    assert "a drill of b runs" in world.run(30).decision.next
+    world.drill = None
+    assert world.run(3).actions == []
+
+
+def test_the_leader_returns_home_when_it_has_been_quiet_there() -> None:
+    world = World(["b1", "b2", "a1", "a2", "cw"]).run(15)
+    assert world.plans == ("the leader returns to a in 6 s if all stays well",)
+    assert world.decision.next == ""
+    world.dead.add("a2")
+    world.run(1).dead.clear()
+    assert world.run(19).leader == "b1"
+    assert world.run(3).leader == "a1"
+
+
+def test_a_cluster_that_is_formed_elsewhere_goes_home_soon() -> None:
+    world = grown("c1 a1 a2 b1 b2 c2", home="a")
+    assert (world.region(world.leader), world.shape()) == ("a", "a2 b2 c1")
+
+
+@pytest.mark.parametrize("trouble", ["full", "drained", "slow"])
+def test_the_leader_does_not_return_to_a_home_that_is_unfit(trouble: str) -> None:
+    world = World(["b1", "b2", "a1", "a2", "cw"])
+    world.full = {"a1", "a2"} if trouble == "full" else set()
+    world.drained = {"a"} if trouble == "drained" else set()
+    world.slow_ms = {"a": 600} if trouble == "slow" else {}
+    assert world.run(30).changes() == []
+
+
+def test_a_drained_regions_leader_hands_over_and_its_voters_keep_their_votes() -> None:
+    world = World(TWO_TWO_ONE, ["b3", "cw2", "d1", "d2"])
+    world.drained.add("a")
+    assert world.run(1).changes() == [">b1"]
+    assert world.run(30).changes() == [">b1"]
+
+
+def test_the_leader_does_not_go_to_and_fro_between_a_drained_region_and_a_voter_that_is_to_go() -> None:
+    world = World(["a1", "a2", "b1", "b2", "cw", "e1"])
+    world.drained = {"a", "b"}
+    assert world.run(5).changes() == ["-e1"]
+
+
+def test_a_leader_whose_region_is_slow_for_long_goes_elsewhere_and_returns_when_that_is_over() -> None:
+    world = World(TWO_TWO_ONE)
+    world.slow_ms["a"] = 600
+    assert world.run(5).leader == "a1"
+    assert world.run(40).changes() == [">b1"]
+    world.slow_ms.clear()
+    assert world.run(22).leader == "a1"
+
+
+def test_votes_move_to_a_region_that_is_clearly_nearer_after_a_quiet_time() -> None:
+    world = always_survives(World(["a1", "a2", "d1", "d2", "cw"], ["b1", "b2"]))
+    assert not [action for action in world.run(19).actions if isinstance(action, Promote | Learn)]
+    assert world.run(10).shape() == "a2 b2 c1"
+
+
+@pytest.mark.parametrize(
+    ("nodes", "workers", "said"),
+    [
+        ("a1 a2 a3", "", "all nodes that may vote stand in a. It takes one in a second region"),
+        (
+            "a1 a2 b1",
+            "",
+            "One small witness anywhere else is enough: thaiyyal-node start --join … --region NAME",
+        ),
+        ("a1 a2 b1", "d", "--region d --role witness; d has only nodes that cannot vote"),
+        ("a1 a2 cw", "", "only nodes in a can lead, and a witness cannot take their place"),
+        ("a1 bw cw", "", "One node that is no witness in another region is enough"),
+    ],
+)
+def test_it_is_said_what_is_missing(nodes: str, workers: str, said: str) -> None:
+    assert said in missing(grown(nodes), *workers)
+
+
+def test_nothing_is_missing_once_the_votes_are_placed() -> None:
+    world = World(["a1", "a2", "a3"], ["b1", "b2", "cw"]).run(1)
+    assert "votes are on their way" in missing(world)
+    assert missing(world.run(6)) == ""
+    world.dead |= {"b1", "b2"}
+    assert "b1 (b) and b2 (b) do not answer" in missing(world.run(1))
+    assert "are down in b" in missing(world.run(20))
