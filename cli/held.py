@@ -48,6 +48,12 @@ run_options: Final = held_options_with(
 )
 
 
+def changes_something() -> bool:
+    """Has the present command these options?"""
+    context = click.get_current_context(silent=True)
+    return context is not None and _WHEN in context.meta
+
+
 def when_held() -> WhenHeld:
     """What the options of the present command say."""
     context = click.get_current_context(silent=True)

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from cli.held import changes_something
 from cli.options import Command
 from cli.output import note
 from thaiyyal.client import Client
@@ -27,6 +28,11 @@ def strong_option(command: Command) -> Command:
         callback=lambda context, _, is_given: context.meta.update({_STRONG: is_given}),
         help="Ask the leader, not the nearest replica of a cluster in several regions.",
     )(command)
+
+
+def read_strong() -> None:
+    """For a command that says what another would change."""
+    click.get_current_context().meta[_STRONG] = True
 
 
 def why_option(command: Command) -> Command:
@@ -51,7 +57,7 @@ async def connected(addresses: list[str], **options: Any) -> AsyncIterator[Clien
     """A client with the reason of the present command. Where one is missed, the command's last line says so."""
     context = click.get_current_context(silent=True)
     meta = {} if context is None else context.meta
-    if meta.get(_STRONG):
+    if meta.get(_STRONG) or changes_something():  # what it reads may decide what it changes
         options["consistency"] = "strong"
     async with Client(addresses, why=meta.get(_WHY), **options) as client:
         yield client

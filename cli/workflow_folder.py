@@ -21,6 +21,7 @@ from cli.on_nodes import on_option
 from cli.options import Command, json_option, node_option
 from cli.output import note, one_line, print_json, some
 from cli.questions import ask
+from cli.reasons import read_strong
 from cli.workflow_folder_files import Folder, entries, file_names, id_of, read_folder, source_in, stop_at
 from cli.workflow_folder_plan import Item, Wishes, all_of, in_order, make_plan
 from cli.workflow_git import change_lines, fit_lines, print_lines, print_tree, with_packages
@@ -167,6 +168,7 @@ def plan_command(
 ) -> None:
     """Show what `apply` would do with the files in FOLDER."""
     files = _read(folder, on)
+    read_strong()
     items = ask(addresses, lambda client: make_plan(client, files, Wishes(hold, prune)))
     differs = any(item.differs for item in items)
     if as_json:

@@ -221,6 +221,7 @@ async def rollback(call: Call) -> AnyReply:
     {200: "WorkflowUse"},
     problems=_LOOKS,
     thing="Workflow id",
+    is_near=True,
 )
 async def get_use(call: Call) -> AnyReply:
     """Live executions by version, and the node labels that are still needed."""

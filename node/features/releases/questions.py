@@ -66,6 +66,7 @@ class GetUse(Question[Use], frozen=True, tag=2):
 
     method = "engine.releases"
     asked_by = "any node"
+    is_near = True
     workflow_id: str
 
     async def answer(self, leader: Coordinator) -> Use:
