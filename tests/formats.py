@@ -29,6 +29,7 @@ from gossip import messages as gossip
 from gossip.meta import NodeMeta
 from node.cluster import admin, control, facts, signing, trust_wire, vault_rows
 from node.cluster import wire as engine
+from node.cluster.near import wire as near
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.questions import COMMAND, by_method
 from node.coordinator import engine as views
@@ -285,6 +286,20 @@ FAMILIES: Final[dict[str, Family]] = {
     "usual_times": Family((), (expecting.Wanted, expecting.Task, Usual)),
     "reports": Family((), (reporting._Wanted,)),
     "many": Family((), (engine.ManyCall,)),
+    "near": Family(
+        (),
+        (
+            engine.Indexed,
+            engine.IndexedAnswer,
+            near.NearCall,
+            near.NearAnswer,
+            near.NearEvents,
+            near.Standing,
+            near.PaceCall,
+            near.Pace,
+            payload_wire.RelayCall,
+        ),
+    ),
     "feed": Family((), (feed.Piece, feed.Touched)),
     "recordings": Family((AnyMove,), (recording_rows.RecordingsPage,)),
     "forks": Family((), (operations.Fork, operations.Forecast, state.Kept, state.Brought)),

@@ -223,7 +223,7 @@ SCHEMAS: Final[dict[tuple[str, str], dict[str, Any]]] = {
 """Properties and parameters that are taken for something else than the document says."""
 
 NOT_ASKED: Final = {
-    "consistency": "every read has all that was acknowledged before it, or `changesCursor` would promise nothing",
+    "consistency": "a stale read would break the promise of `changesCursor`; a header says `strong` for all fields",
     "cursors": "each edge has its cursor",
 }
 """Parameters without an argument, and why."""

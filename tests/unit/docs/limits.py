@@ -39,6 +39,10 @@ from node.cluster.control_settings import ControlSettings
 from node.cluster.engine_server import ServerSettings
 from node.cluster.forward import ForwardSettings
 from node.cluster.name_settings import NameSettings
+from node.cluster.near import keeping_up, reading, vicinity
+from node.cluster.near.keeping_up import PaceSettings
+from node.cluster.near.vicinity import VicinitySettings
+from node.cluster.payloads.relaying import relayed_max
 from node.cluster.payloads.service import PayloadSettings
 from node.coordinator import feed, too_big
 from node.coordinator.leader import expected, needs, usual_times
@@ -232,6 +236,8 @@ CLASSES: Final[Mapping[str, type]] = {
     "control": ControlSettings,
     "forward": ForwardSettings,
     "forward_leader": ServerSettings,
+    "near_reads": PaceSettings,
+    "cut_off": VicinitySettings,
     "raft": RaftSettings,
     "journal": JournalSettings,
     "links": LinkSettings,
@@ -243,6 +249,24 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("READY_WAIT_S", peer.READY_WAIT_S, "`start` waits so long for a leader, then goes on waiting behind"),
     ("ADVICE_S", join_client.ADVICE_S, "a node that is not ready for so long says why, and what to type"),
     ("LOOK_S", clocks.LOOK_S, "what came due while a machine slept is noticed so long after it woke"),
+    (
+        "running_told_max",
+        keeping_up.running_told_max,
+        "with more attempts running, the leader shows their status",
+    ),
+    (
+        "ends_told_max",
+        keeping_up.ends_told_max,
+        "executions whose expected ends a replica shows: those read last",
+    ),
+    (
+        "changed_kept_max",
+        reading.changed_kept_max,
+        "things of which a node remembers that it has changed them",
+    ),
+    ("places_max", vicinity.places_max, "nodes of which a node remembers the region"),
+    ("addresses_told_max", vicinity.addresses_told_max, "of the region that a node names when it is cut off"),
+    ("relayed_max", relayed_max, "chunks that a node fetches for its region at once; more wait"),
     ("STEP_DOWN_S", peer.STEP_DOWN_S, "at a stop: for leadership to go to another voter"),
     ("REPORTS_S", peer.REPORTS_S, "at a stop: until the leader has taken the last reports"),
     ("GOSSIP_LEAVE_S", peer.GOSSIP_LEAVE_S, "at a stop: to tell the others"),
