@@ -1,0 +1,129 @@
+"""Leases in a cluster over regions: longer for the workers, and waited out by whoever leads."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from node.coordinator.leader.leases import LONGER_S, REMEMBERED_S, longer_leases
+from node.coordinator.state.levels import REGIONS_LEVEL
+from node.sites import Site
+from node.worker.session import HeartbeatTakenFar
+from tests.unit.coordinator import dispatch_rig
+from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
+from tests.unit.coordinator.plans import Seg, make_plan
+
+PLANS = {"write": make_plan([Seg(effect="write")], name="write")}
+
+
+@contextlib.asynccontextmanager
+async def spread(directory, regions=("eu", "us")):
+    """Voters v1 and v2 without a region, and the workers w1 and w2 in these."""
+    async with cluster_of(directory, PLANS, voters=2, behave=stays) as cluster:
+        for name, region in zip(("w1", "w2"), regions, strict=True):
+            cluster.add_worker(name, labels=Site(region).labels())
+        await cluster.admit("w1", "w2")
+        await cluster.until(lambda: all(cluster.remote.status_of(id) == "up" for id in cluster.all()))
+        await cluster.coordinator.raise_level()
+        await asyncio.sleep(1)
+        await only(cluster, "w2")
+        yield cluster
+
+
+async def writing(cluster) -> str:
+    execution = await cluster.start("write")
+    await cluster.until(lambda: cluster.where(execution))
+    return execution
+
+
+def silence(cluster, name: str) -> None:
+    cluster.net.deaf |= {pair for voter in cluster.nodes for pair in ((name, voter), (voter, name))}
+
+
+@virtual
+async def test_a_write_outlasts_an_election_of_three_seconds(tmp_path):
+    async with spread(tmp_path) as cluster:
+        execution = await writing(cluster)
+        cluster.depose()
+        await asyncio.sleep(3)
+        cluster.elect("v2")
+        await asyncio.sleep(10)
+        assert cluster.where(execution) == ["w2"]
+        assert list(cluster.starts().values()) == [1]
+
+
+@virtual
+async def test_in_one_region_leases_and_messages_are_as_without_any(tmp_path):
+    async with spread(tmp_path, ("eu", "eu")) as cluster:
+        assert not cluster.net.sent(HeartbeatTakenFar)
+        assert cluster.workers["w2"].agent.may_write_until <= asyncio.get_running_loop().time() + 1.5
+
+
+@pytest.mark.parametrize("how", ["silent", "unlinked", "new leader", "new leader, one region left"])
+@virtual
+async def test_a_write_is_given_up_only_after_its_worker_has_stopped_it(tmp_path, how):
+    async with spread(tmp_path) as cluster:
+        execution = await writing(cluster)
+        await cluster.until(
+            lambda: cluster.workers["w2"].agent.may_write_until > asyncio.get_running_loop().time() + 3.8
+        )
+        silence(cluster, "w2")
+        if how == "unlinked":
+            cluster.net.cut("v1", "w2")
+        if how.endswith("left"):
+            await cluster.coordinator.remove_member("w1")
+        if how.startswith("new leader"):
+            cluster.elect("v2")
+        await cluster.ended(execution, within_s=5)
+        assert cluster.workers["w2"].agent.writes_stopped_total == 1
+
+
+@virtual
+async def test_a_new_leader_commits_and_hands_out_while_it_waits_for_a_lost_region(tmp_path):
+    async with spread(tmp_path) as cluster:
+        await writing(cluster)
+        cluster.workers["w1"].pool.credits_max = 5
+        silence(cluster, "w2")
+        cluster.elect("v2")
+        await cluster.until(lambda: cluster.coordinator.is_leading, within_s=0.1)
+        execution = await cluster.start("write")
+        await cluster.until(lambda: cluster.where(execution), within_s=0.2)
+        assert cluster.coordinator.leader.takeover is not None
+
+
+@virtual
+async def test_a_silent_worker_gets_no_more_tasks_long_before_it_is_given_up(tmp_path):
+    async with spread(tmp_path) as cluster:
+        silence(cluster, "w2")
+        await asyncio.sleep(1.8)
+        await cluster.start("write")
+        await asyncio.sleep(0.1)
+        assert (cluster.remote.running_of("w2"), cluster.remote.lost_total) == (0, 0)
+
+
+@pytest.mark.parametrize("rests", [False, True])
+@virtual
+async def test_at_200_ms_each_way_and_confirmation_half_of_the_lease_is_always_left(
+    tmp_path, monkeypatch, rests
+):
+    async with spread(tmp_path) as cluster:
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", 0.2)
+        cluster.rests = rests
+        agent, loop = cluster.workers["w2"].agent, asyncio.get_running_loop()
+        for _ in range(200):
+            await asyncio.sleep(0.05)
+            assert agent.may_write_until - loop.time() > 2
+            assert cluster.remote.status_of("w2") == "up"
+
+
+@virtual
+async def test_no_lease_is_longer_before_all_can_wait_for_it_nor_long_after_the_last_other_region(tmp_path):
+    async with spread(tmp_path) as cluster:
+        members, now = cluster.coordinator.leader.membership, cluster.coordinator.leader.cluster_time
+        assert longer_leases(members, REGIONS_LEVEL, now) == ({"w1", "w2"}, LONGER_S)
+        assert longer_leases(members, REGIONS_LEVEL - 1, now) == (set(), 0)
+        await cluster.coordinator.remove_member("w1")
+        assert longer_leases(members, REGIONS_LEVEL, now + 60) == (set(), LONGER_S)
+        assert longer_leases(members, REGIONS_LEVEL, now + REMEMBERED_S + 1) == (set(), 0)
