@@ -37,12 +37,14 @@ class ReplicaCalls:
         calls: Calls,
         watch: LeaderWatch,
         voters: Callable[[], frozenset[str]],
+        nearest_first: Callable[[list[str]], list[str]] = list,
     ) -> None:
         self._node_id = node_id
         self._coordinator = coordinator
         self._calls = calls
         self._watch = watch
         self._voters = voters
+        self._nearest_first = nearest_first
         calls.serve(PLAN, self._on_plan)
         calls.serve(ADMIT, self._on_admit)
         calls.serve(CHANGES, self._on_changes)
@@ -118,4 +120,4 @@ class ReplicaCalls:
         return max(filter(None, pieces), key=lambda piece: piece.up_to, default=None)
 
     def _other_voters(self) -> list[str]:
-        return sorted(self._voters() - {self._node_id})
+        return self._nearest_first(sorted(self._voters() - {self._node_id}))

@@ -50,6 +50,7 @@ class Voter:
             calls=links.calls,
             watch=links.watch,
             voters=self.voters,
+            nearest_first=links.distances.nearest_first,
         )
         self._server = EngineServer(
             links.calls, coordinator, links.watch, node_id=links.node_id, questions=questions()
