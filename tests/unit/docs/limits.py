@@ -23,6 +23,7 @@ from cli import bundle_seals, pool_options
 from cli.dap import framing as dap
 from cli.dap import leases, stops
 from cli.replay import taking
+from gossip.distance import places_max
 from gossip.settings import Settings as GossipSettings
 from node import clocks
 from node.api import holding, issuer
@@ -33,7 +34,18 @@ from node.bundles import job as bundle_job
 from node.bundles import making as bundle_making
 from node.bundles import names as value_names
 from node.bundles import reading as bundle_reading
-from node.cluster import asking, facts, lens, placing, rotating, silence, steering, trust_wire, voters_clocks
+from node.cluster import (
+    asking,
+    distances,
+    facts,
+    lens,
+    placing,
+    rotating,
+    silence,
+    steering,
+    trust_wire,
+    voters_clocks,
+)
 from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control_settings import ControlSettings
 from node.cluster.engine_server import ServerSettings
@@ -47,6 +59,7 @@ from node.cluster.payloads.service import PayloadSettings
 from node.coordinator import feed, too_big
 from node.coordinator.leader import expected, needs, usual_times
 from node.coordinator.leader.breakpoints import lent_bytes_max
+from node.coordinator.leader.leases import LONGER_S
 from node.coordinator.leader.remote import RemoteSettings
 from node.coordinator.replay import changes as differences
 from node.coordinator.replay import moment, sight, step_values
@@ -136,7 +149,7 @@ from node.rights import rules, step_faults
 from node.sampling import local as local_trials
 from node.telemetry.tracing import TraceSettings
 from node.worker import lobby, secret_stores
-from node.worker.agent import AgentSettings
+from node.worker.agent import AgentSettings, longer_s_max
 from node.worker.settings import WorkerSettings
 from raft import snapshots
 from raft.journal import JournalSettings
@@ -269,6 +282,11 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("relayed_max", relayed_max, "chunks that a node fetches for its region at once; more wait"),
     ("STEP_DOWN_S", peer.STEP_DOWN_S, "at a stop: for leadership to go to another voter"),
     ("REPORTS_S", peer.REPORTS_S, "at a stop: until the leader has taken the last reports"),
+    ("distances.ASK_S", distances.ASK_S, "for another region to tell its round trips"),
+    ("round_trip_s_max", distances.round_trip_s_max, "more, in another node's words, is no round trip"),
+    ("LONGER_S", LONGER_S, "by which leases and a take-over are longer in a cluster over regions"),
+    ("longer_s_max", longer_s_max, "by which a leader may lengthen a worker's lease"),
+    ("places_max", places_max, "regions whose distance gossip remembers"),
     ("GOSSIP_LEAVE_S", peer.GOSSIP_LEAVE_S, "at a stop: to tell the others"),
     ("LOGINS_PER_S_MAX", login.LOGINS_PER_S_MAX, "requests of one address to log in, or to renew a login"),
     (
