@@ -14,6 +14,7 @@ from lab.record import Unknown
 from workloads.base import Event, Run, ended_once
 
 WAIT_S: Final = 90.0
+UPLOAD_S: Final = 15.0
 BYTES: Final = (20_000, 150_000)  # twice as many characters: more than the 32 KiB that stay in the log
 MIRROR: Final = {
     "language": 2,
@@ -59,7 +60,9 @@ class Values:
     async def _upload(self, run: Run, key: str, text: str, rng: random.Random) -> None:
         node = rng.choice(run.nodes)
         with run.record.operation(self.name, 0, "upload", key, node=node):
-            self._uploaded[key] = (await run.api.call(node, "PUT", "/v1/payloads", text))["payload"]
+            self._uploaded[key] = (await run.api.call(node, "PUT", "/v1/payloads", text, timeout_s=UPLOAD_S))[
+                "payload"
+            ]
         run.record.write(self.name, "expected", key=key, value=digest(text))
         node = rng.choice(run.nodes)
         found = await run.api.call(node, "GET", f"/v1/payloads/{self._uploaded[key]}")
