@@ -193,6 +193,8 @@ def _disk(status: Mapping[str, Any]) -> tuple[int, int] | None:
 def examine(facts: Facts) -> list[Finding]:
     """One finding per check, worst things first in the order of the checks."""
     found = [_ready(facts)]
+    if facts.regions is not None and facts.regions.silent:  # all else would be told as a failure
+        return found + region_health.findings(facts.regions, (), facts.now)
     if facts.cluster is None:
         found.append(
             Finding(

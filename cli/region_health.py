@@ -50,8 +50,8 @@ def findings(view: Regions | None, members: Sequence[Member], now: datetime) -> 
     if view is None or not view.regions:
         return []
     found = [_survival(view)]
-    found += [_lost(view, region) for region in view.regions if region.status == "down"]
-    found += _without_region(members) + _home(view, members)
+    found += [_lost(view, region) for region in view.regions if region.status == "down" and not view.silent]
+    found += _without_region(members) + _home(view)
     found += [_drain(region, now) for region in view.regions if region.drain is not None]
     if view.drill is not None:
         advice = f"It ends by itself; sooner by `{drill_command(view.drill, '--end')}`."
@@ -63,11 +63,12 @@ def _survival(view: Regions) -> Finding:
     text = verdict_line(view)
     if view.leader_id is None:
         advice = "Ask a node of another region: `thaiyyal-node doctor --node ADDRESS`."
-        return Finding("regions", "unknown", text, advice)
+        return Finding("regions", "warn", text, advice)
     if view.survives_any_loss or is_only_the_drill(view):
         return Finding("regions", "ok", text)
-    missing = one_line(view.missing)
-    advice = f"{missing[0].upper()}{missing[1:]}." if missing else "`thaiyyal-node regions` shows the voters."
+    advice = (
+        " ".join(f"{one_line(each)}." for each in view.missing) or "`thaiyyal-node regions` shows the voters."
+    )
     return Finding("regions", "warn", text, advice)
 
 
@@ -95,20 +96,9 @@ def _without_region(members: Sequence[Member]) -> list[Finding]:
     return [Finding("no region", "warn", text, "Restart them one by one with `--region NAME`.")]
 
 
-def _home(view: Regions, members: Sequence[Member]) -> list[Finding]:
-    wishes: dict[str, list[str]] = {}
-    for member in members:
-        if member.home and member.role == "voter":
-            wishes.setdefault(member.home, []).append(member.id)
-    found = []
-    if len(wishes) > 1:
-        told = "; ".join(f"{name_text(home)} on {some(ids)}" for home, ids in sorted(wishes.items()))
-        found.append(
-            Finding("home", "warn", f"--home disagrees: {told}", "Give all voters the same, or none.")
-        )
-    for home in sorted(wishes.keys() - {each.name for each in view.regions}):
-        text = f"--home of {some(wishes[home])} is {name_text(home)}, where no node stands"
-        found.append(Finding("home", "warn", text, "Correct it; `thaiyyal-node regions` shows the names."))
+def _home(view: Regions) -> list[Finding]:
+    advice = "`thaiyyal-node members --json` has the `home` of each node; a restart with another --home changes it."
+    found = [Finding("home", "warn", one_line(text), advice) for text in view.warnings]
     if (left := home_left(view)) is not None and left.status != "down" and left.drain is None:
         leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
         advice = "It returns after ten quiet minutes; at once by `thaiyyal-node transfer-leadership NODE`."

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cli.held_steps import clock_text
 from cli.members import NO_REGION
-from cli.output import one_line
+from cli.output import one_line, range_text
 from thaiyyal.regions import Drain, Drill, Region, Regions
 
 HOW_TO_BEGIN: Final = (
@@ -110,7 +109,7 @@ def verdict_style(view: Regions) -> str:
 
 def remarks(view: Regions) -> list[str]:
     """What is other than usual, a line for each."""
-    lines = [f"missing: {one_line(view.missing)}"] if view.missing else []
+    lines = [one_line(text) for text in (*view.missing, *view.warnings)]
     for region in view.regions:
         if region.status == "down" and view.leader_id is not None:
             lines.append(f"{name_text(region.name)} is lost or cut off: none of its nodes is up")
@@ -118,8 +117,12 @@ def remarks(view: Regions) -> list[str]:
             lines.append(f"{drain_line(region.drain)}; take it back: {undrain_command(region.name)}")
     if (home := home_left(view)) is not None and home.status == "up" and home.drain is None:
         lines.append(f"the leader is away from its home, {name_text(home.name)}")
+    lines += [f"planned: {one_line(plan)}" for plan in view.plans]
     if view.drill is not None:
-        lines.append(f"{drill_line(view.drill)}; end it: {drill_command(view.drill, '--end')}")
+        end = f"end it: {drill_command(view.drill, '--end')}"
+        lines.append(
+            f"{drill_line(view.drill)}; {'a node of another region can end it' if view.silent else end}"
+        )
     return lines
 
 
@@ -155,7 +158,7 @@ def drill_line(drill: Drill) -> str:
     if drill.has_ended:
         state = (drill.outcome or "ended").replace("_", " ")
     elif drill.phase == "silent":
-        state = "is in its silence" + (f" until {clock_text(drill.until)}" if drill.until else "")
+        state = "runs" + (f" until {range_text(drill.until, drill.until)}" if drill.until else "")
     else:
         state = _PHASES.get(drill.phase, drill.phase)
     detail = f": {one_line(drill.detail)}" if drill.detail else ""

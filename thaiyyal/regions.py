@@ -102,11 +102,14 @@ class Regions:
     survives_any_loss: bool | None
     fatal: tuple[str, ...]
     verdict: str
-    missing: str
+    missing: tuple[str, ...]
+    warnings: tuple[str, ...]  # about `--home`
+    plans: tuple[str, ...]  # what is done about votes and the leader once it has been quiet
     commit_ms: float | None
     drills: tuple[Drill, ...]  # newest first
     answered_by: str = ""
     answered_in: str = ""  # its region
+    silent: bool = False  # it is, in a drill
     time: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
@@ -127,7 +130,7 @@ class RegionCalls:
         answer = await self._connection.call("GET", "/v1/regions")
         changed = {
             "regions": tuple(map(_region, answer["regions"])),
-            "fatal": tuple(answer["fatal"]),
+            **{name: tuple(answer[name]) for name in ("fatal", "missing", "warnings", "plans")},
             "drills": tuple(map(_drill, answer["drills"])),
             "raw": answer,
         }

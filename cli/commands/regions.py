@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
+from dataclasses import replace
 from typing import Final
 
 import click
@@ -18,10 +19,10 @@ from cli import region_lines as lines
 from cli.held import held_options, held_options_with, when_held
 from cli.hints import with_node
 from cli.options import Duration, Group, confirm, json_option, node_option, yes_option
-from cli.output import note, out_console, print_json, tell
+from cli.output import note, one_line, out_console, print_json, tell
 from cli.questions import PATIENT_ONCE, ask
 from cli.site_options import read_region
-from thaiyyal.client import Client
+from thaiyyal.client import ApiError, Client
 from thaiyyal.regions import Drain, Drill, Regions
 
 SECTION = "Operate a cluster"
@@ -161,7 +162,7 @@ def drill_command(
     if follow:
         drill = _last_drill(ask(addresses, lambda client: client.regions.view()), region)
     elif end:
-        drill = ask(addresses, lambda client: client.regions.end_drill(region))
+        drill = ask(addresses, lambda client: _end(client, region))
     else:
         drill = _begin(addresses, region, for_s or _for_s, yes=yes)
     if detach:
@@ -199,12 +200,31 @@ def _begin(addresses: list[str], region: str, for_s: float, *, yes: bool) -> Dri
     return drill
 
 
+async def _end(client: Client, region: str) -> Drill:
+    """A silent node would wait for a leader until the drill is over by itself."""
+    view = await client.regions.view()
+    if view.answered_in != region or not view.silent:
+        return await client.regions.end_drill(region)
+    try:
+        members = await client.cluster.members()
+    except ApiError:  # a worker knows them by the leader only
+        members = ()
+    others = [each.api_address for each in members if each.region != region and each.api_address]
+    raise exits.Stop(
+        f"the node that is asked is silent in this drill, and reaches no leader; ask one of another region: "
+        f"thaiyyal-node regions drill {region} --end --node {one_line(others[0]) if others else 'ADDRESS'}",
+        exits.REFUSED,
+    )
+
+
 def _followed(addresses: list[str], drill: Drill) -> Drill:
     async def question(client: Client) -> Drill:
-        now = drill
+        now, said = drill, {""}
         async for now in client.regions.follow(drill):
-            if not now.has_ended:
-                note(lines.drill_line(now))
+            news = [part for part in now.detail.split("; ") if part not in said]
+            if not now.has_ended and (news or now.phase not in said):
+                note(lines.drill_line(replace(now, detail="; ".join(news))))
+            said |= {now.phase, *news}
         return now
 
     try:

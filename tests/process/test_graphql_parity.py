@@ -46,6 +46,7 @@ from tests.process.two_ways import (
 
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_CARRIED_OUT = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
+NOT_CARRIED_OUT |= {"drainRegion", "drillRegion", "endDrill"}
 """They take a cluster of several nodes, or end this one."""
 OF_NO_TENANT = {"openApi", "workflowSchema"}
 """Large, and the same for all: each role asks in one tenant."""
@@ -72,6 +73,7 @@ MOVING = of_types(
     NodeSize="nodeHours busy",
     Migration="startedAt",  # of a dry run
     Reach="since",
+    Regions="time",
     ReachPlan="since",
     RulesPlan="since calls",
     Statistics="since",
@@ -107,7 +109,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows
-        autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates"""
+        autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
     trial = {"workflow": double(), "step": "times", "inputs": {"n": 3}}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -12,7 +13,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.features import metrics
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, eventually
 from tests.otlp import black_hole
 from tests.unit.deploy.queries import every_query, unknown_names
 
@@ -70,10 +71,13 @@ def test_a_running_cluster_exports_every_metric_and_what_alerts_and_dashboards_a
     options += ("--audit-archive", str(tmp_path / "archive"))
     with (
         black_hole() as collector,
-        running_cluster(
-            tmp_path, voters=1, workers=1, options=(*options, "--otlp", collector, "--audit-tsa", collector)
+        closing(
+            Cluster(tmp_path, options=(*options, "--otlp", collector, "--audit-tsa", collector))
         ) as cluster,
     ):
+        cluster.add("v0", options=("--region", "eu"))
+        cluster.add("w0", options=("--region", "us"))
+        cluster.wait_formed(voters=1, up=2)
         cluster.leader().request("PUT", "/v1/audit/streams/siem", {"to": collector})
         with cluster.client() as client:
             client.start(FAILS)

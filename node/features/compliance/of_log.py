@@ -60,7 +60,7 @@ _ADMINISTERING: Final = frozenset(
         *("deleteSecret", "linkSecret", "unlinkSecret", "putMarks", "eraseSubject", "withdrawErasure"),
         *("putConnection", "deleteConnection", "allowConnection"),
         *("createToken", "revokeToken", "removeMember", "replaceTrust", "setQuota", "getBackup"),
-        *("setPrices", "putBudget", "deleteBudget"),
+        *("setPrices", "putBudget", "deleteBudget", "drainRegion", "drillRegion", "endDrill"),
         *("drainMember", "pauseMember", "rotateIdentityKeys", "originalRegisterClient", "deleteClient"),
         *("putAuditStream", "pauseAuditStream", "resumeAuditStream", "deleteAuditStream"),
     }

@@ -21,7 +21,6 @@ from node.coordinator.state.regions import drill_s_max, drill_s_min
 from node.errors import NotFound, Problem
 from node.features.regions import questions as q
 from node.features.regions.background import Drilling
-from node.features.regions.overview.picture import picture_of
 from node.features.regions.overview.render import SCHEMAS as SCHEMAS
 from node.features.regions.overview.render import drain_object, drill_object, regions_object
 from node.rights.permissions import Permission
@@ -43,7 +42,9 @@ class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
     for_s: Annotated[float, Meta(ge=drill_s_min, le=drill_s_max)]
 
 
-@Route("GET /v1/regions", "getRegions", Permission.CLUSTER, {200: "Regions"}, problems=(400, 503))
+@Route(
+    "GET /v1/regions", "getRegions", Permission.CLUSTER, {200: "Regions"}, problems=(400, 503), is_near=True
+)
 async def view(call: Call) -> AnyReply:
     """The regions: nodes, voters, round trips, whether the loss of any is survived, drains and drills.
 
@@ -51,8 +52,7 @@ async def view(call: Call) -> AnyReply:
     """
     call.query()
     sight = call.node.part(Drilling).sight
-    stands, seen = await sight.look(call.node.admin)
-    document = regions_object(picture_of(stands, seen, here=sight.region), seen)
+    document = regions_object(*await sight.look(call.node.admin))
     here = {"answered_by": sight.node_id, "answered_in": sight.region, "time": time_text(time.time())}
     return Reply(as_json(document | here))
 

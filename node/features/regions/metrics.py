@@ -32,6 +32,7 @@ METRICS: Final = Group(
             "regions.away",
             ("region",),
         ),
+        Metric("thaiyyal_region_drill", "gauge", "leader", "1 while a drill runs.", "regions.drill"),
         Metric(
             "thaiyyal_region_round_trip_seconds",
             "gauge",

@@ -181,7 +181,7 @@ analytics sql, analytics tables, analytics workflows, analytics status, analytic
 analytics compare, analytics anomalies, analytics goal, analytics goal list, analytics goal show, analytics query list,
 analytics query show, analytics dashboard list, analytics dashboard show, analytics export, analytics logs list,
 analytics sync, cost, cost prices show, cost budgets, cost sizes, cost export,
-optimize, optimize list, optimize show, optimize what-if,
+regions, optimize, optimize list, optimize show, optimize what-if,
 connections list, connections show, connections test, connections types, packages list, packages show,
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,

@@ -6,7 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from node.cluster.shortfall import Outlook
 from node.cluster.survival import Vote, fatal_regions
 from node.features.regions.draining import DrainView
 from node.features.regions.drills.viewing import DrillView
@@ -32,9 +34,9 @@ class Seen(Struct, frozen=True):
     commit_s: float | None = None
     tasks_per_s: dict[str, float] | None = None
     home: str = ""
-    missing: str = ""  # until any loss is survived, in words
     drains: list[DrainView] = []
     drills: list[DrillView] = []  # newest first
+    is_silent: bool = False  # the node that was asked, in a drill; its `drills` may not say so yet
 
     @property
     def drill(self) -> DrillView | None:
@@ -66,10 +68,15 @@ class Picture(NamedTuple):
     survives_any_loss: bool | None  # None: nobody leads
     fatal: list[str]
     verdict: str
+    missing: Sequence[str] = ()  # until any loss is survived; these three as `Outlook` has them
+    warnings: Sequence[str] = ()
+    plans: Sequence[str] = ()
 
 
-def picture_of(stands: Sequence[Stand], seen: Seen, *, here: str) -> Picture:
-    """`here`: the region of the node that was asked. Regions with most voters come first."""
+def picture_of(stands: Sequence[Stand], seen: Seen, outlook: Outlook | None, *, here: str) -> Picture:
+    """`outlook`: the autopilot's; a leader of an earlier release has none. `here`: the region of the node that was
+    asked. Regions with most voters come first."""
+    seen = seen if outlook is None else replace(seen, home=outlook.home)
     names = {stand.site.region for stand in stands}
     rows = [_row(name, [each for each in stands if each.site.region == name], names, seen) for name in names]
     rows.sort(key=lambda row: (-(row.voters or 0), row.witnesses or 0, not row.name, row.name))
@@ -77,9 +84,12 @@ def picture_of(stands: Sequence[Stand], seen: Seen, *, here: str) -> Picture:
         return Picture([], None if seen.leader_id is None else False, [], "no node names a region")
     if seen.leader_id is None:
         return Picture(rows, None, [], _without_leader(rows, seen, here))
-    votes = [Vote(each.site.region, each.is_up, each.site.is_witness) for each in stands if each.votes]
-    fatal = fatal_regions(votes)
-    return Picture(rows, not fatal, fatal, _verdict(fatal, seen))
+    if outlook is None:
+        fatal = fatal_regions(Vote(s.site.region, s.is_up, s.site.is_witness) for s in stands if s.votes)
+        return Picture(rows, not fatal, fatal, _verdict(fatal, seen))
+    missing = outlook.missing if seen.drill is None else ()  # nobody is to start what a drill has silenced
+    verdict = _verdict(outlook.fatal, seen)
+    return Picture(rows, outlook.survives, outlook.fatal, verdict, missing, outlook.warnings, outlook.plans)
 
 
 def _row(name: str, there: Sequence[Stand], names: set[str], seen: Seen) -> Row:
@@ -116,7 +126,7 @@ def _verdict(fatal: Sequence[str], seen: Seen) -> str:
 
 def _without_leader(rows: Sequence[Row], seen: Seen, here: str) -> str:
     text = f"no leader answers: this is what a node {f'in {here}' if here else 'without a region'} sees"
-    if (drill := seen.drill) is not None and drill.region == here and drill.phase != "preparing":
+    if seen.is_silent:
         return f"{text}, which is silent in a drill"
     unseen = [row.name for row in rows if not row.nodes_up]
     if not unseen:

@@ -34,10 +34,13 @@ def regions_object(picture: Picture, seen: Seen) -> dict[str, Any]:
     return {
         "regions": [_region(row, order) for row in picture.rows],
         "leader_id": seen.leader_id,
+        "silent": seen.is_silent,
         "survives_any_loss": picture.survives_any_loss,
         "fatal": picture.fatal,
         "verdict": picture.verdict,
-        "missing": seen.missing if picture.fatal and seen.drill is None else "",
+        "missing": picture.missing,
+        "warnings": picture.warnings,
+        "plans": picture.plans,
         "commit_ms": _ms(seen.commit_s) if has_regions and seen.commit_s else None,
         "drills": [drill_object(drill) for drill in seen.drills],
     }
@@ -92,11 +95,14 @@ SCHEMAS: Final[dict[str, Json]] = {
             ),
             "fatal": _list_of(TEXT, "Regions whose loss would stop the cluster."),
             "verdict": _said(TEXT, "The same in words."),
-            "missing": _said(TEXT, "What it takes until any loss is survived; empty: nothing."),
+            "missing": _list_of(TEXT, "What it takes until any loss is survived."),
+            "warnings": _list_of(TEXT, "About `--home`."),
+            "plans": _list_of(TEXT, "What is done about votes and the leader once it has been quiet."),
             "commit_ms": _said(
                 _NUMBER_OR_NULL, "The leader's way to a majority and back, and a disk's sync."
             ),
             "drills": _list_of(ref("Drill"), "The last ones, newest first; only the first may run."),
+            "silent": _said(_YES_OR_NO, "The node that was asked is silent in a drill."),
             "answered_by": _said(TEXT, "The id of the node that was asked."),
             "answered_in": _said(TEXT, "Its region."),
             "time": _said(TIME, "Its clock."),

@@ -17,7 +17,7 @@ from node.cluster.distances import Table, table_of
 from node.cluster.survival import Vote, fatal_regions
 from node.coordinator.state.levels import REGIONS_LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Unavailable
-from node.features.regions.overview.picture import Seen, Stand
+from node.features.regions.overview.picture import Picture, Seen, Stand, picture_of
 from node.features.regions.questions import doings
 from node.sites import site_of
 
@@ -42,10 +42,11 @@ class Sight:
         if node.coordinator is not None:
             node.calls.serve(METHOD, self._tell)
 
-    async def look(self, admin: ClusterAdmin) -> tuple[list[Stand], Seen]:
+    async def look(self, admin: ClusterAdmin) -> tuple[Picture, Seen]:
         """Within PATIENCE_S, with a leader or without."""
-        stands, seen = await asyncio.gather(self._stands(admin), self._of_leader())
-        return stands, seen or self._own()
+        stands, seen, outlook = await asyncio.gather(self._stands(admin), self._of_leader(), admin.regions())
+        seen = seen or self._own()
+        return picture_of(stands, seen, outlook, here=self.region), seen
 
     async def _stands(self, admin: ClusterAdmin) -> list[Stand]:
         try:
@@ -90,9 +91,11 @@ class Sight:
 
     def _own(self) -> Seen:
         replica = self._node.coordinator
-        return replace(
-            Seen() if replica is None else _rows_of(replica), round_trips_s=self._own_round_trips()
-        )
+        seen = Seen() if replica is None else _rows_of(replica)
+        # What a running one was doing when the last entry came is no longer so.
+        drills = [replace(each, detail="") if each is seen.drill else each for each in seen.drills]
+        is_silent = bool(self._node.silence.reason)
+        return replace(seen, round_trips_s=self._own_round_trips(), drills=drills, is_silent=is_silent)
 
     def _own_round_trips(self) -> Table:
         distances = self._node.distances
@@ -120,6 +123,7 @@ class Sight:
         return figures | {
             "loss_survived": not fatal_regions(votes),
             "nodes_up": up,
+            "drill": regions.drill is not None,
             "away": {
                 name: name in regions.drained or (regions.drill is not None and regions.drill.region == name)
                 for name in up
