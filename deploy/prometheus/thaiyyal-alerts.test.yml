@@ -58,13 +58,16 @@ tests:
               summary: "b does not answer"
               runbook: docs/runbooks.md#thaiyyalnodedown
 
-  - name: one of three voters is gone, and a cluster of one has none to spare by its nature
+  - name: one of three voters is gone, and a cluster of one, or one in a drill, has none to spare by its nature
     interval: 30s
     input_series:
       - {series: 'thaiyyal_voters{job="thaiyyal",instance="a"}', values: '3x20'}
       - {series: 'thaiyyal_voters_live{job="thaiyyal",instance="a"}', values: '2x20'}
       - {series: 'thaiyyal_voters{job="thaiyyal-single",instance="c"}', values: '1x20'}
       - {series: 'thaiyyal_voters_live{job="thaiyyal-single",instance="c"}', values: '1x20'}
+      - {series: 'thaiyyal_voters{job="thaiyyal-drilled",instance="d"}', values: '5x20'}
+      - {series: 'thaiyyal_voters_live{job="thaiyyal-drilled",instance="d"}', values: '3x20'}
+      - {series: 'thaiyyal_region_drill{job="thaiyyal-drilled",instance="d"}', values: '1x20'}
     alert_rule_test:
       - eval_time: 7m
         alertname: ThaiyyalQuorumAtRisk
@@ -74,7 +77,7 @@ tests:
               summary: "thaiyyal: the loss of one more voter stops the cluster"
               runbook: docs/runbooks.md#thaiyyalquorumatrisk
 
-  - name: of three regions one is lost and one is in a drill, and two regions survive no loss by their nature
+  - name: of three regions one is lost and one is drained, and two regions survive no loss by their nature
     interval: 1m
     input_series:
       - {series: 'thaiyyal_region_loss_survived{job="thaiyyal",instance="a"}', values: '0x40'}

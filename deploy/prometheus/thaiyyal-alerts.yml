@@ -18,7 +18,9 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook: docs/runbooks.md#thaiyyalnodedown
       - alert: ThaiyyalQuorumAtRisk
-        expr: thaiyyal:voters_to_spare < 1 and on (job) max by (job) (thaiyyal_voters) > 1
+        expr: >-
+          thaiyyal:voters_to_spare < 1 and on (job) max by (job) (thaiyyal_voters) > 1
+          unless on (job) thaiyyal_region_drill == 1
         for: 5m
         labels: {severity: page}
         annotations:
@@ -37,6 +39,7 @@ groups:
         expr: >-
           max by (job) (thaiyyal_region_loss_survived) == 0
           and on (job) count by (job) (max by (job, region) (thaiyyal_region_nodes_up)) > 2
+          unless on (job) thaiyyal_region_drill == 1
         for: 30m
         labels: {severity: ticket}
         annotations:
