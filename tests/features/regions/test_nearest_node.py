@@ -3,6 +3,7 @@ cut off. The short run has one voter in each region, the soak 2-2-1 at full dist
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import threading
@@ -76,8 +77,11 @@ class World(NamedTuple):
 @pytest.fixture(scope="module")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     directory: Path = tmp_path_factory.mktemp("nearest")
+    (key := directory / "master.key").write_text(base64.b64encode(os.urandom(32)).decode())
+    key.chmod(0o600)
+    sealed = ("--slots", "1", "--encrypt-payloads", "--master-key-file", str(key))
     how = {} if IS_SOAK else {"voters": (1, 1, 1), "round_trips_ms": (20, 30, 40)}
-    with regions(directory, workers=("us-east",), **how) as rig:
+    with regions(directory / "nodes", workers=("us-east",), step_options=sealed, **how) as rig:
         yield World(rig, rig.node("us-east"), rig.node("us-east", -1))
 
 
@@ -113,12 +117,19 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
     rig, voter, worker = world
     eu = rig.node("eu-west")
     reader = world.ask(eu, "POST /v1/access/tokens", {"name": "r", "role": "viewer"}).body["text"]
+    rules = 'forbid (principal, action, resource == Workflow::"hidden") when { context.login_age < 0 };'
+    assert world.ask(eu, "PUT /v1/access/rules", {"text": rules}).status == 200
     big = {"text": "x" * 100_000}
     with world.client(eu) as client:
         ended, waiting = client.run(ECHO, inputs=big), client.start(WAITS)
+        marked = client.run(
+            ECHO | {"inputs": {"card": {"type": "string", "class": "payment"}}}, inputs={"card": "4242"}
+        )
         first = client.start(ECHO, idempotency_key="answer lost", tags={"of": "lost"})
     world.until(lambda: world.ask(worker, f"GET /v1/executions/{first.id}").is_near)
     world.until(lambda: voter.ask("GET", "/v1/status")["payloads"]["missing"] == 0)
+
+    assert world.ask(worker, f"GET /v1/executions/{marked.id}").body["final_output"] == {"card": "4242"}
 
     seen: list[str] = []
 
@@ -157,7 +168,8 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
                 assert send(node, reader, f"GET /v1/{path}").status == 200, path
             query = {"query": f'{{ execution(id: "{ended.id}") {{ status }} }}'}
             assert send(node, reader, "POST /v1/graphql", query, Content_Type="application/json").body["data"]
-            assert send(node, reader, "GET /v1/access/tokens").status in (403, 503)
+            masked = send(node, reader, f"GET /v1/executions/{marked.id}")
+            assert (masked.status, "4242" in json.dumps(masked.body["final_output"])) == (200, False)
             assert world.ask(node, "GET /v1/kv/k?consistency=stale").is_near
             for request, body in (
                 ("POST /v1/executions", {"workflow": ECHO}),
@@ -165,6 +177,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
                 ("POST /v1/executions:batch", {"executions": [{"workflow": ECHO}]}),
                 ("PUT /v1/kv/k", {"value": 1}),
                 ("GET /v1/kv/k", None),
+                (f"GET /v1/executions/{marked.id}", None),  # that it was seen cannot be recorded
                 ("GET /v1/access/tokens", None),
                 (f"GET /v1/executions/{ended.id}?consistency=strong", None),
                 (f"GET /v1/executions/{started.id}", None),
@@ -186,7 +199,14 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
         if not IS_SOAK:
             return
 
-        assert rig.command(worker, "get", ended.id, "--json").returncode == 0
+        for words in (
+            ("get", ended.id),
+            ("list",),
+            ("history", ended.id),
+            ("workflows", "show", f"w{worker.host}"),
+        ):
+            done = rig.command(worker, *words)
+            assert (done.returncode, "cut off" in done.stderr) == (0, False), (words, done.stderr)
         assert "region eu-west answers" in rig.command(worker, "kv", "set", "k", "2").stderr
         for node in (voter, worker):
             node.kill()
@@ -202,3 +222,29 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
         world.until(lambda: client.status()["node_id"] == voter.id)
         assert [each.id for each in client.list(tag=("of", "cut")).executions] == [started.id]
         assert [each.id for each in client.list(tag=("of", "lost")).executions] == [first.id]
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="it takes a minute")
+def test_when_the_leaders_region_is_cut_off_it_alone_refuses_and_a_drill_is_the_same(world: World) -> None:
+    rig = world.rig
+    lost = rig.leader()
+    region = "us-east" if lost.region == "eu-west" else "eu-west"
+    rig.cut(lost.region)
+    with (
+        world.client(lost) as left,
+        world.client(rig.node(region, -1), attempts_max=1) as during_the_election,
+    ):
+        assert during_the_election.start(ECHO).id
+        assert left.run(ECHO, tags={"of": "deposed"}).status == "completed"
+        assert len(left.list(tag=("of", "deposed")).executions) == 1
+    assert world.ask(lost, "GET /v1/executions").is_near
+    rig.heal()
+
+    def drill_begins() -> bool:
+        return world.ask(world.voter, "POST /v1/regions/us-east/drill", {"for_s": 20}).status < 300
+
+    world.until(drill_begins)
+    world.until(lambda: send(world.worker, "", "GET /readyz").body["status"] == "reads_only")
+    assert world.ask(world.worker, "GET /v1/executions").is_near
+    with world.client(world.worker) as client:
+        assert client.run(ECHO).status == "completed"
