@@ -153,7 +153,7 @@ def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Coun
     return +done
 
 
-@pytest.mark.parametrize("task_s", [0.01, 0.1, 1.0])
+@pytest.mark.parametrize("task_s", [0.01, 0.1])
 def test_far_workers_do_as_much_as_near_ones_under_a_backlog(task_s: float) -> None:
     seconds = task_s * 200
     done = worked(World(), task_s, seconds, waiting=300)

@@ -18,6 +18,7 @@ from node.coordinator.leader.why import queue_views
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.waited import waited_in
 from node.features.regions import state as rows
+from node.features.schedules.triggers.board import Needs, nodes_for
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
@@ -149,6 +150,17 @@ async def test_a_drained_region_ends_what_it_has_and_gets_no_more_whoever_leads(
         await cluster.coordinator.propose(rows.DrainRegion("us-east", False, "ada"))
         await asyncio.sleep(0.01)
         assert cluster.where(required) == ["east"]
+
+
+@virtual
+async def test_readers_of_triggers_leave_a_drained_region(tmp_path: Path) -> None:
+    async with spread(tmp_path) as cluster:
+        leader, needs = cluster.coordinator, Needs("default", "acme==1", "default", (), ())
+        workers = leader.leader.scheduler.workers
+        workers["east"].packages = workers["v2"].packages = {"acme==1": ""}
+        assert nodes_for(leader, needs) == ("east", "v2")
+        await leader.propose(rows.DrainRegion("us-east", True, ""))
+        assert nodes_for(leader, needs) == ("v2",)
 
 
 async def drill(cluster: Cluster) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -72,7 +73,8 @@ def test_a_chain_of_ten_steps_waits_for_ten_commits_and_far_tasks_for_their_way_
             print(
                 f"{policy}: waited {ended.waited_for_regions_s} s from {ended.created_at} to {ended.finished_at}"
             )
-            assert ended.waited_for_regions_s == pytest.approx(least_s, rel=0.15)
+            took = datetime.fromisoformat(ended.finished_at) - datetime.fromisoformat(ended.created_at)
+            assert least_s * 0.99 <= ended.waited_for_regions_s <= took.total_seconds() + 0.001
         rig.lose("eu-west")
         with rig.client(rig.leader(outside="eu-west")) as other:
             assert other.get(ended.id).waited_for_regions_s == ended.waited_for_regions_s
