@@ -83,9 +83,11 @@ def test_when_the_lost_region_is_back_the_replacement_is_finished() -> None:
         assert sorted(count[1] for count in world.shape().split()) == ["1", "2", "2"], (old, loss, away_s)
 
 
-@pytest.mark.parametrize("old", ["a2", "b1"])
-def test_to_add_one_and_then_remove_one_stops_the_cluster_if_their_region_is_lost_between(old: str) -> None:
+@pytest.mark.parametrize(("old", "has_arrived"), [("a2", True), ("b1", False)])
+def test_to_add_one_and_then_remove_one_stops_the_cluster_if_their_region_is_lost_between(
+    old: str, has_arrived: bool
+) -> None:
     world = replacing(old, knows_regions=False)
-    lose(world, 1, old[0], has_arrived=False)
+    lose(world, 1, old[0], has_arrived)
     assert world.changes() == [f"+{old[0]}3"]
     assert not goes_on(world)
