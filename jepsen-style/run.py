@@ -112,12 +112,6 @@ def main(given: Sequence[str] | None = None) -> int:
         print(f"{name:12} {word(reasons)}", "; ".join(f"{count} {what}" for what, count in seen.items()))
         for line in reasons[:10]:
             print(f"    {line}")
-    if arguments.layout:
-        figures = outcome.figures
-        print(
-            f"the Python client was served in {figures['served']} of {figures['seconds']} seconds, "
-            f"the slowest time in {figures['slowest_s']:.1f} s"
-        )
     return exit_status(outcome.verdicts)
 
 

@@ -114,14 +114,15 @@ async def _live(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) 
     possible = [name for name in single(plan.faults) if name not in cluster.left_out]
     workloads = [kind() for kind in plan.workloads.values()]
     access = {"name": "probe", "role": "author", "tenant": "probe"}
-    token = nodes.all[0].ask("POST", "/v1/access/tokens", access)["text"]
+    run.addresses = [node.api for node in nodes.all]
+    run.token = nodes.all[0].ask("POST", "/v1/access/tokens", access)["text"]
     try:
         async with asyncio.TaskGroup() as tasks:
             for workload in workloads:
                 for number in range(workload.clients):
                     tasks.create_task(workload.client(run, number), name=f"{workload.name}.{number}")
             tasks.create_task(knock(run), name="knock")
-            tasks.create_task(probe(run, [node.api for node in nodes.all], token), name="probe")
+            tasks.create_task(probe(run, run.addresses, run.token), name="probe")
             tasks.create_task(_faults(run, field, plan, possible), name="faults")
         await field.mend()
         field.note("mended")

@@ -36,6 +36,8 @@ class Run:
     regions: Mapping[str, str] = field(default_factory=dict)  # by IP address; none in a cluster without them
     working: Sequence[str] = ()  # the regions that run steps
     gone: Sequence[Node] = ()  # for good; in the quiet after the faults they are not among `nodes`
+    addresses: Sequence[str] = ()  # of all nodes, and a token for the tenant "probe": for the Python client
+    token: str = ""
     down_until: float = 0.0  # when all nodes were back after they were all away; infinite while they are
 
     @property

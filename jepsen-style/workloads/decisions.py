@@ -1,9 +1,11 @@
 """Nobody waits longer than 10 s for a decision, whichever region is lost, cut off or slow.
 
-Twice a second somebody wants a start, whether or not the last one has his answer. He asks any node; after a refusal,
-or a second without an answer, he asks the next one as well, under the same key. Measured is the time from his first
-try to the first answer that says accepted, which a majority of the voters has on its disks. What he then reads of it
-is not measured, nor when its step runs.
+Two clients want a start each second, whether or not the last one has its answer. One asks any node, and after a
+refusal or a second without an answer the next one as well. The other is the Python client as it comes, with the
+addresses of all nodes; it is called again when it gives up. Both repeat under one key.
+
+Measured is the time from the first try to the first answer that says accepted, which a majority of the voters has on
+its disks; not when its step runs. Time in which a fault keeps all nodes down does not count.
 """
 
 from __future__ import annotations
@@ -12,19 +14,22 @@ import asyncio
 import contextlib
 import itertools
 import os
-from typing import Final
+from collections.abc import Coroutine
+from typing import Any, Final
 
 from lab.api import ApiFailed
 from lab.availability import PROBE
 from lab.record import Unknown
 
+from thaiyyal import ApiError, Client, Unreachable
 from workloads.base import Event, Run
 
 LONGEST_S: Final = 10.0
-EVERY_S: Final = 0.5
+EVERY_S: Final = 1.0
 NEXT_NODE_S: Final = 1.0
 AFTER_REFUSAL_S: Final = 0.1
 STILL_S: Final = 60.0
+WAYS: Final = ("at one node after the other", "through the Python client")
 
 
 class StandsStill(Exception):
@@ -35,21 +40,56 @@ class Decisions:
     """See the module's docstring."""
 
     name = "decisions"
-    clients = 1
+    clients = 2
 
     async def client(self, run: Run, number: int) -> None:
         """Those who wait when the run stops wait on. Raises StandsStill."""
         rng = run.rng(self.name)
-        async with asyncio.TaskGroup() as waiting:
+        async with (
+            Client(run.addresses, token=run.token, tenant="probe") as library,
+            asyncio.TaskGroup() as waiting,
+        ):
             for count in itertools.count():
                 if run.stopping.is_set():
                     return
+                key = f"d{run.seed}.{number}.{count}"
                 nodes = rng.sample(run.nodes, len(run.nodes))
-                waiting.create_task(self._want(run, f"d{count}", nodes), name="decision")
+                asking = self._through(library, key) if number else self._round(run, nodes, key)
+                waiting.create_task(self._measure(run, number, key, asking), name="decision")
                 await run.pause(EVERY_S)
 
-    async def _want(self, run: Run, key: str, nodes: list[int]) -> None:
-        began = run.record.now()
+    async def _measure(self, run: Run, number: int, key: str, asking: Coroutine[Any, Any, None]) -> None:
+        began, task = run.record.now(), asyncio.create_task(asking, name="decision")
+
+        def waited_s() -> float:
+            return max(run.record.now() - max(began, run.down_until), 0.0)
+
+        try:
+            while not task.done() and waited_s() < STILL_S:
+                await asyncio.wait([task], timeout=1.0)
+            run.record.write(
+                self.name,
+                "decided" if task.done() else "undecided",
+                key=key,
+                client=number,
+                began=round(began, 4),
+                value=round(waited_s(), 3),
+                load=round(os.getloadavg()[0], 1),
+            )
+            if not task.done():
+                raise StandsStill
+            task.result()
+        finally:
+            task.cancel()
+
+    async def _through(self, library: Client, key: str) -> None:
+        while True:
+            with contextlib.suppress(ApiError, Unreachable):
+                await library.start(PROBE, idempotency_key=key)
+                return
+            await asyncio.sleep(AFTER_REFUSAL_S)
+
+    async def _round(self, run: Run, nodes: list[int], key: str) -> None:
         tries: set[asyncio.Task[bool]] = set()
         try:
             for node in itertools.cycle(nodes):
@@ -57,24 +97,13 @@ class Decisions:
                 ended, tries = await asyncio.wait(
                     tries, timeout=NEXT_NODE_S, return_when=asyncio.FIRST_COMPLETED
                 )
-                is_accepted = any(each.result() for each in ended)
-                if is_accepted or run.record.now() - max(began, run.down_until) > STILL_S:
-                    break
+                if any(each.result() for each in ended):
+                    return
                 if ended:
                     await asyncio.sleep(AFTER_REFUSAL_S)
         finally:
             for each in tries:
                 each.cancel()
-        run.record.write(
-            self.name,
-            "decided" if is_accepted else "undecided",
-            key=key,
-            began=round(began, 4),
-            value=round(max(run.record.now() - max(began, run.down_until), 0.0), 3),
-            load=round(os.getloadavg()[0], 1),
-        )
-        if not is_accepted:
-            raise StandsStill
 
     async def _ask(self, run: Run, node: int, key: str) -> bool:
         body = {"workflow": PROBE, "idempotency_key": key}
@@ -89,15 +118,17 @@ class Decisions:
     @staticmethod
     def check(events: list[Event]) -> list[str]:
         """A sentence for the longest wait of each time in which they were too long."""
-        late = sorted((event for event in events if event["value"] > LONGEST_S), key=lambda e: e["began"])
+        late = sorted(
+            (event for event in events if event["value"] > LONGEST_S), key=lambda e: (e["client"], e["began"])
+        )
         worst: list[Event] = []
         for event in late:
-            if not worst or event["began"] > worst[-1]["at"]:
+            if not worst or event["began"] > worst[-1]["at"] or event["client"] != worst[-1]["client"]:
                 worst.append(event)
             elif event["value"] > worst[-1]["value"]:
                 worst[-1] = event
         return [
-            f"who asked at {event['began']:.1f} s waited {event['value']:.1f} s"
+            f"who asked at {event['began']:.1f} s {WAYS[event['client']]} waited {event['value']:.1f} s"
             f"{' in vain' if event['type'] == 'undecided' else ''}; {LONGEST_S:g} s is the bound "
             f"(the machine's load was {event['load']:g})"
             for event in worst
@@ -106,8 +137,11 @@ class Decisions:
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
         """See Judge."""
-        waits = sorted(event["value"] for event in events if event["type"] == "decided")
-        figures = (
-            f", half within {waits[len(waits) // 2]:.2f} s, all within {waits[-1]:.2f} s" if waits else ""
-        )
-        return {f"starts decided{figures}": len(waits)}
+        found = {}
+        for client, way in enumerate(WAYS):
+            waits = sorted(e["value"] for e in events if e["type"] == "decided" and e["client"] == client)
+            figures = (
+                f", half within {waits[len(waits) // 2]:.2f} s, all within {waits[-1]:.2f} s" if waits else ""
+            )
+            found[f"starts {way}{figures}"] = len(waits)
+        return found

@@ -115,16 +115,20 @@ def test_no_voter_is_taken_beside_a_region_or_after_one_is_gone():
 # ---- verdicts -----------------------------------------------------------------------------------------------------
 
 
-def wait(began: float, seconds: float, type: str = "decided") -> Event:
+def wait(began: float, seconds: float, type: str = "decided", client: int = 0) -> Event:
     return {
         "workload": "decisions", "type": type, "began": began, "at": began + seconds, "value": seconds, "load": 1.0,
+        "client": client,
     }  # fmt: skip
 
 
 def test_each_time_without_a_decision_is_told_once_by_its_longest_wait():
-    assert judge(Decisions, [wait(1, 0.1), wait(2, 10.0)]) == []
+    assert judge(Decisions, [wait(1, 0.1), wait(2, 10.0, client=1)]) == []
+    assert (
+        "through the Python client waited 31.0 s" in judge(Decisions, [wait(1, 2), wait(1, 31, client=1)])[0]
+    )
     first, second = judge(Decisions, [wait(5, 11), wait(4, 12), wait(6, 10.1), wait(40, 60, "undecided")])
-    assert "asked at 4.0 s waited 12.0 s;" in first
+    assert "asked at 4.0 s at one node after the other waited 12.0 s;" in first
     assert "60.0 s in vain" in second
     assert word(judge(Decisions, [])) == "UNKNOWN"
 
