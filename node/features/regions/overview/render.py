@@ -114,7 +114,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "status": _said({"enum": list(get_args(Status))}, "Of its nodes; silent: in a drill."),
             "nodes": COUNT,
             "nodes_up": COUNT,
-            "voters": _said(COUNT_OR_NULL, "null, as below: a worker was asked, and no leader answers."),
+            "voters": _said(COUNT_OR_NULL, "null, as below: a worker was asked that reaches no voter."),
             "voters_up": COUNT_OR_NULL,
             "witnesses": _said(COUNT_OR_NULL, "Among the voters."),
             "leads": _YES_OR_NO,

@@ -1,0 +1,172 @@
+"""The routes, the client and the commands on real nodes: a voter in each of two regions, a worker beside one, and in a
+third a witness. One cluster, whose tests follow each other: the last one breaks it."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.forks import AS_SCRIPT
+from tests.node_process import NodeProcess, run_cli
+from thaiyyal.client import ApiError
+from thaiyyal.regions import Regions
+
+pytestmark = pytest.mark.timeout(300)
+
+IN_US = {
+    "language": 2,
+    "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}, "policy": {"region": "us"}}],
+    "edges": [],
+}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    made = Cluster(tmp_path_factory.mktemp("regions"))
+    try:
+        made.add("eu", options=("--region", "eu", "--slots", "1", "--labels", "zone=a", "--home", "eu"))
+        made.add("us", options=("--region", "us", "--slots", "1"))
+        made.add("ap", options=("--region", "ap", "--role", "witness"))
+        made.add("w", options=("--region", "us", "--slots", "1"))
+        made.wait_formed(voters=3, up=4)
+        yield made
+    finally:
+        made.close()
+
+
+def view(node: NodeProcess) -> Regions:
+    with node.client() as client:
+        return client.regions.view()
+
+
+def until(node: NodeProcess, holds: Any) -> Regions:
+    return eventually(
+        lambda: holds(found := view(node)) and found, timeout_s=60, what="the view", every_s=0.2
+    )
+
+
+def test_a_node_without_a_region_says_how_to_begin_and_has_no_word_of_regions_elsewhere(
+    tmp_path: Path,
+) -> None:
+    with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster:
+        node = cluster.leader()
+        shown = run_cli("regions", node=node)
+        assert (shown.returncode, shown.stdout) == (0, "")
+        assert "restart the nodes one by one with --region" in shown.stderr
+        assert "region" not in json.dumps(node.request("GET", "/v1/cluster/members"))
+        with urlopen(f"{node.address}/metrics", timeout=30) as metrics:
+            assert b"thaiyyal_region" not in metrics.read()
+
+
+def test_a_worker_shows_all_regions_with_their_round_trips_and_the_verdict(cluster: Cluster) -> None:
+    worker = cluster.nodes["w"]
+    until(
+        worker,
+        lambda found: found.survives_any_loss and all(len(r.round_trips_ms) == 2 for r in found.regions),
+    )
+    shown = re.sub(r"[\d.]+ ms", "MS", run_cli("regions", node=worker).stdout).splitlines()
+    assert [line.split() for line in shown[:4]] == [
+        ["REGION", "NODES", "VOTERS", "LEADS", "TASKS/S", "eu", "us", "ap"],
+        ["eu", "1", "1", "yes", "0", "-", "MS", "MS"],
+        ["us", "2", "1", "0", "MS", "-", "MS"],
+        ["ap", "1", "1", "(witness)", "0", "MS", "MS", "-"],
+    ]
+    assert shown[4] == "survives the loss of any region · a commit takes MS"
+    assert "\n3 regions: survives the loss of any region · " in run_cli("status", node=worker).stdout
+
+
+def test_members_have_region_and_witness_as_fields_and_only_their_own_labels(cluster: Cluster) -> None:
+    members = {
+        cluster.name_of(each["id"]): (each["region"], each.get("witness"), each["role"], each["labels"])
+        for each in cluster.leader().request("GET", "/v1/cluster/members")["members"]
+    }
+    assert members["eu"] == ("eu", None, "voter", {"zone": "a"})
+    assert members["ap"] == ("ap", True, "voter", {})
+    rooms = cluster.leader().request("GET", "/v1/autoscale/work")["nodes"]
+    assert "=" not in json.dumps(rooms)
+    shown = run_cli("members", node=cluster.leader()).stdout.splitlines()
+    assert sorted(line.split("\t")[-1] for line in shown) == ["ap (witness)", "eu", "us", "us"]
+
+
+def test_tasks_are_counted_for_the_region_in_which_they_run(cluster: Cluster) -> None:
+    with cluster.client() as client:
+        assert client.start(IN_US, wait_s=30).status == "completed"
+    found = until(cluster.nodes["ap"], lambda found: any(each.tasks_per_s for each in found.regions))
+    assert [each.name for each in found.regions if each.tasks_per_s] == ["us"]
+
+
+def test_what_is_no_region_and_no_time_of_a_drill_is_refused(cluster: Cluster) -> None:
+    with cluster.client() as client:
+        for call, code, says in (
+            (lambda: client.regions.drain("Eu/West"), "invalid_value", "no name of a region"),
+            (lambda: client.regions.drain("mars"), "not_found", "there are: ap, eu, us"),
+            (lambda: client.regions.drill("us", for_s=1), "invalid_value", "for_s"),
+            (lambda: client.regions.end_drill("us"), "not_found", "no drill of us runs"),
+        ):
+            with pytest.raises(ApiError, match=says) as refused:
+                call()
+            assert refused.value.code == code
+
+
+def test_a_drain_is_waited_for_shown_and_taken_back(cluster: Cluster) -> None:
+    node = cluster.nodes["eu"]
+    drained = json.loads(run_cli("regions", "drain", "eu", "--wait", "--json", node=node).stdout)
+    assert (drained["drained"], drained["leads"]) == (True, False)
+    assert [(each.name, each.leads) for each in view(node).regions if each.drain] == [("eu", False)]
+    assert run_cli("regions", "undrain", "eu", node=node).returncode == 0
+    assert not any(each.drain for each in view(node).regions)
+
+
+def test_a_drill_is_asked_about_first_and_ended_from_another_region(cluster: Cluster) -> None:
+    node = cluster.nodes["us"]
+    until(node, lambda found: found.survives_any_loss)
+    unasked = run_cli("regions", "drill", "ap", "--for", "10m", node=node)
+    assert (unasked.returncode, view(node).drills) == (2, ())
+    assert "Let all nodes of ap fall silent for 10 min?" in unasked.stderr
+    begun = run_cli("regions", "drill", "ap", "--for", "10m", "--yes", "--detach", node=node)
+    assert "regions drill ap --end" in begun.stderr
+    until(node, lambda found: found.regions[-1].status == "silent")
+    ended = run_cli("regions", "drill", "ap", "--end", node=node)
+    assert ended.returncode == 0
+    assert re.fullmatch(r"the drill of ap stopped: .*all is as before\n", ended.stdout)
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a drill lasts its time")
+def test_the_command_outlasts_the_silence_of_its_node_and_ctrl_c_says_what_goes_on(cluster: Cluster) -> None:
+    node = cluster.leader()
+    region = until(node, lambda found: found.survives_any_loss).answered_in
+    words = ("regions", "drill", region, "--for", "30s", "--yes", "--node", node.address)
+    with subprocess.Popen([*AS_SCRIPT, *words], stderr=subprocess.PIPE, text=True) as first:
+        until(node, lambda found: found.leader_id is None and found.drill)
+        first.send_signal(signal.SIGINT)
+        assert f"the drill of {region} goes on" in first.communicate(timeout=30)[1]
+    assert first.returncode == 130
+    assert "ask one of another region" in run_cli("regions", "drill", region, "--end", node=node).stderr
+    report = json.loads(run_cli("regions", "drill", region, "--follow", "--json", node=node).stdout)
+    assert (report["outcome"], report["not_as_before"]) == ("completed", [])
+    assert report["pause_s"] > 0
+
+
+def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluster) -> None:
+    cluster.nodes["eu"].kill()
+    cluster.nodes["ap"].kill()
+
+    def seen_by(name: str) -> Regions:
+        return until(cluster.nodes[name], lambda found: "either us is cut off" in found.verdict)
+
+    with ThreadPoolExecutor() as both:
+        views = list(both.map(seen_by, ("us", "w")))
+    for found in views:
+        assert (found.leader_id, found.survives_any_loss) == (None, None)
+        assert [(each.name, each.nodes_up) for each in found.regions] == [("eu", 0), ("us", 2), ("ap", 0)]

@@ -1,0 +1,235 @@
+"""From nodes and measurements, through the API's JSON and the client, to what people read. No node runs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import permutations
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace as changed
+
+from cli import region_lines as lines
+from cli.health import Facts, examine
+from node.cluster.shortfall import Outlook
+from node.coordinator.state.regions import Drill as DrillRow
+from node.features.regions.draining import DrainView
+from node.features.regions.drills.viewing import DrillView
+from node.features.regions.overview.picture import Seen, Stand, picture_of
+from node.features.regions.overview.render import regions_object
+from node.sites import Site
+from thaiyyal import regions as client_regions
+from thaiyyal.cluster import Cluster, Member
+from thaiyyal.errors import ApiError, Unreachable
+from thaiyyal.regions import RegionCalls, Regions
+
+NOW = 1_800_000_000.0
+STANDS = [
+    *(Stand(f"eu{n}", Site("eu-west"), True, n < 2) for n in range(4)),
+    *(Stand(f"us{n}", Site("us-east"), True, n < 2) for n in range(4)),
+    Stand("ap0", Site("ap-south", is_witness=True), True, True),
+]
+SEEN = Seen(
+    leader_id="eu0",
+    round_trips_s={
+        "eu-west": {"us-east": 0.081, "ap-south": 0.152},
+        "us-east": {"eu-west": 0.081, "ap-south": 0.201},
+        "ap-south": {"eu-west": 0.152, "us-east": 0.201},
+    },
+    commit_s=0.084,
+    tasks_per_s={"eu-west": 1204.2, "us-east": 980.0},
+)
+WELL = Outlook(survives=True, fatal=[], missing=[], home="eu-west", home_reason="", warnings=[], plans=[])
+WITHOUT_US = changed(WELL, survives=False, fatal=["ap-south", "eu-west"], missing=["start us0 and us1 again"])
+
+
+def down(*regions: str) -> list[Stand]:
+    return [each._replace(is_up=each.site.region not in regions) for each in STANDS]
+
+
+def drill(phase: Any, detail: str = "") -> DrillView:
+    row = DrillRow(1, "us-east", 10.0, "ann", NOW, "eu0", (), (), phase=phase, silent_at=NOW)
+    fields = {name: getattr(row, name) for name in DrillView.__struct_fields__ if name != "detail"}
+    return DrillView(**fields | {"tasks_repeated": 0, "detail": detail})
+
+
+def answer(
+    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook | None = WELL, here: str = "eu-west"
+) -> Any:
+    document = regions_object(picture_of(stands, seen, outlook, here=here), seen)
+    return json.loads(msgspec.json.encode(document | {"answered_in": here}))
+
+
+class Answers:
+    """A connection that answers, or raises, what it was given; the last one for ever."""
+
+    def __init__(self, *answers: Any) -> None:
+        self.left = list(answers)
+
+    async def call(self, method: str, path: str) -> Any:
+        found = self.left.pop(0) if len(self.left) > 1 else self.left[0]
+        if isinstance(found, Exception):
+            raise found
+        return found
+
+
+async def view(*given: Any, **named: Any) -> Regions:
+    return await RegionCalls(Answers(answer(*given, **named))).view()
+
+
+async def test_the_table_has_a_row_and_a_column_for_each_region() -> None:
+    found = await view()
+    assert [*lines.table_lines(found.regions, 80), lines.verdict_line(found), *lines.remarks(found)] == [
+        "REGION    NODES  VOTERS  LEADS  TASKS/S  eu-west  us-east  ap-south",
+        "eu-west   4      2       yes    1,204    -        81 ms    152 ms",
+        "us-east   4      2              980      81 ms    -        201 ms",
+        "ap-south  1      1 (witness)    0        152 ms   201 ms   -",
+        "survives the loss of any region · a commit takes 84 ms",
+    ]
+
+
+@pytest.mark.parametrize(("chars", "heading"), [(8, "ROUND TRIP  "), (32, "ROUND TRIP, MS")])
+async def test_seven_regions_fit_80_columns_with_their_whole_names(chars: int, heading: str) -> None:
+    names = [str(n).rjust(chars, "r") for n in range(7)]
+    stands = [Stand(f"{name}{n}", Site(name, n == 1), n != 2, True) for name in names for n in range(3)]
+    trips: dict[str, dict[str, float]] = {name: {} for name in names}
+    for one, other in permutations(names, 2):
+        trips[one][other] = 1.234 if chars == 32 else 0.234
+    seen = Seen(stands[0].id, trips, tasks_per_s=dict.fromkeys(names, 123_456.0))
+    table = lines.table_lines((await view(stands, seen)).regions, 80)
+    assert max(map(len, table)) <= 80
+    assert table[1].split() == [names[0], "2/3", "2/3", "(1", "witness)", "yes", "123,456"]
+    assert table[9].startswith(heading)
+    assert all(name in line and line.count("234") == 6 for name, line in zip(names, table[10:], strict=True))
+
+
+async def test_nodes_that_name_no_region_are_no_region_until_another_names_one() -> None:
+    alone = [Stand("a", Site(), True, True)]
+    assert (await view(alone, Seen("a"), None)).regions == ()
+    mixed = await view([*alone, Stand("b", Site("eu"), True, True)], Seen("a"), None)
+    assert [line.split("  ")[0] for line in lines.table_lines(mixed.regions, 80)] == [
+        "REGION",
+        "eu",
+        "no region",
+    ]
+    assert mixed.verdict == "does not survive the loss of the nodes without a region or eu"
+
+
+async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -> None:
+    found = await view(down("eu-west", "ap-south"), Seen(), None, here="us-east")
+    assert (found.survives_any_loss, found.commit_ms, lines.remarks(found)) == (None, None, [])
+    assert found.verdict == (
+        "no leader answers: this is what a node in us-east sees, and it reaches no node of eu-west or ap-south; "
+        "either us-east is cut off, or all others are lost"
+    )
+
+
+# ---- doctor -------------------------------------------------------------------------------------------------------
+
+
+async def told(
+    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook = WELL
+) -> dict[str, Any]:
+    """The warnings about regions, voters and nodes."""
+    members = [
+        Member(
+            *(each.id, "", "", "voter", "voter" if each.votes else "standby", "up" if each.is_up else "down"),
+            *("alive", False, False, "1", 1, 0, None, {}, ""),
+            region=each.site.region,
+        )
+        for each in stands
+    ]
+    live = sum(bool(each.votes and each.is_up) for each in stands)
+    cluster = Cluster("c", seen.leader_id, 1, 5, live, 5, live - 3, 9, 9, 1, 1, 0, 0, 0, 0, 8, "")
+    facts = Facts(
+        status={"ready": True}, cluster=cluster, members=members, now=datetime.fromtimestamp(NOW, UTC)
+    )
+    findings = examine(replace(facts, regions=await view(stands, seen, outlook)))
+    return {each.check: each for each in findings if each.verdict in ("warn", "fail")}
+
+
+async def test_doctor_finds_nothing_in_three_regions_that_are_well() -> None:
+    assert await told() == {}
+
+
+async def test_doctor_names_a_lost_region_once_and_says_what_is_missing() -> None:
+    found = await told(down("us-east"), SEEN, WITHOUT_US)
+    assert found.keys() == {"losses survived", "regions", "lost region"}
+    assert found["lost region"].text == "us-east is lost or cut off: none of its 4 nodes is up"
+    assert found["regions"].what_to_do == "start us0 and us1 again."
+    stands = [each._replace(is_up=False) if each.id == "eu3" else each for each in down("us-east")]
+    assert (await told(stands, SEEN, WITHOUT_US))["nodes"].text == "eu3 at  is down"
+
+
+async def test_doctor_tells_a_drill_as_one_unless_another_voter_is_down_too() -> None:
+    seen = changed(SEEN, drills=[drill("silent")])
+    found = await told(down("us-east"), seen, WITHOUT_US)
+    assert found.keys() == {"drill"}
+    assert "regions drill us-east --end" in found["drill"].what_to_do
+    assert {"regions", "lost region"} <= (await told(down("us-east", "ap-south"), seen, WITHOUT_US)).keys()
+
+
+async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
+    found = await told(down("eu-west", "ap-south"), Seen(is_silent=True))
+    assert found.keys() == {"regions"}
+    assert found["regions"].text.endswith("which is silent in a drill")
+
+
+@pytest.mark.parametrize(
+    ("hours", "waiting", "says"), [(1, 0, None), (13, 0, "was it forgotten?"), (1, 3, "nowhere else wait: 3")]
+)
+async def test_doctor_warns_of_a_drain_that_is_old_or_holds_steps(
+    hours: int, waiting: int, says: Any
+) -> None:
+    drain = DrainView("us-east", True, NOW - hours * 3600, "ann", True, False, 0, waiting)
+    found = await told(seen=changed(SEEN, drains=[drain]))
+    assert found["drain"].text.endswith(says) if says else found == {}
+
+
+async def test_doctor_warns_of_nodes_without_a_region_and_of_all_that_is_wrong_with_home() -> None:
+    assert "x names none" in (await told([*STANDS, Stand("x", Site(), True, False)]))["no region"].text
+    assert (await told(outlook=changed(WELL, warnings=["they disagree"])))["home"].text == "they disagree"
+    away = changed(SEEN, leader_id="us0")
+    assert (await told(seen=away))["home"].text == "the leader stands in us-east, away from its home eu-west"
+    drain = DrainView("eu-west", True, NOW)
+    assert await told(seen=changed(away, drains=[drain])) == {}
+
+
+# ---- following a drill --------------------------------------------------------------------------------------------
+
+
+def with_drill(phase: str, detail: str = "", *, leader_id: str | None = "eu0") -> Any:
+    return answer(seen=changed(SEEN, leader_id=leader_id, drills=[drill(phase, detail)]))
+
+
+async def test_a_drill_is_followed_through_the_silence_of_the_node_that_is_asked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(client_regions, "_LOOK_S", 0.0)
+    calls = RegionCalls(
+        Answers(
+            with_drill("preparing"),
+            with_drill("silent", "2 s"),
+            with_drill("preparing", leader_id=None),
+            with_drill("silent", leader_id=None),
+            Unreachable("nobody"),
+            ApiError(503, {"code": "unavailable"}),
+            with_drill("ended", "as before"),
+        )
+    )
+    followed = [(each.phase, each.detail) async for each in calls.follow((await calls.view()).drills[0])]
+    assert followed == [("preparing", ""), ("silent", "2 s"), ("ended", "as before")]
+
+
+async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(client_regions, "_LOOK_S", 0.0)
+    monkeypatch.setattr(client_regions, "_unheard_s_max", -11.0)
+    calls = RegionCalls(Answers(with_drill("silent", leader_id=None)))
+    with pytest.raises(Unreachable, match="ask a node of another region"):
+        [each async for each in calls.follow((await calls.view()).drills[0])]
