@@ -182,6 +182,11 @@ def test_in_a_drill_reads_are_repeated_nodes_that_restart_or_join_fall_silent_an
             client.regions.drill("ap-south", for_s=10)
         with pytest.raises(OSError, match="503"):
             silent.ask("POST", "/v1/executions", {"workflow": {"language": 2, "nodes": [step]}}, timeout_s=30)
+        for asked in (leader, silent):
+            checked = rig.command(asked, "doctor")
+            print(checked.stdout)
+            assert "drill" in checked.stdout
+            assert "recover" not in checked.stdout
         restarted.kill()
         restarted.launch()
         with contextlib.suppress(Exception), pytest.MonkeyPatch.context() as patch:

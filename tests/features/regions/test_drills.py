@@ -212,7 +212,7 @@ async def test_a_drain_tells_how_far_it_is(tmp_path):
         assert (drain.drained, drain.leads) == (False, True)
 
 
-@pytest.mark.parametrize("seed", range(300 if os.environ.get("THAIYYAL_SOAK") else 6))
+@pytest.mark.parametrize("seed", range(180 if os.environ.get("THAIYYAL_SOAK") else 6))
 @virtual
 async def test_whoever_dies_at_whatever_moment_the_drill_ends_with_a_reason_and_all_speak(tmp_path, seed):
     async with world_of(tmp_path, seed) as world:

@@ -38,6 +38,8 @@ class Telling:
         """Those of them that are to hear such a word now."""
         if kind != self.kind:
             return list(nodes)
+        if kind == "get_ready":  # once: a word that is cut short would cost its connection
+            nodes = [id for id in nodes if id not in self.answers]
         before = self._time() - WORD_EVERY_S
         return [id for id in nodes if id not in self._under_way and self._told_at.get(id, before) <= before]
 
