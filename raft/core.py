@@ -258,6 +258,8 @@ class Core:
         """The link to `peer` closed. If it was the leader it has probably died: ask around soon. Safe,
         because the others refuse as long as they hear from it."""
         self.stir()
+        if self.round_trip_s and peer in self.progress:
+            self.progress[peer].snapshot_retry_at = now  # chunks under way went with the link
         if peer == self.leader_id and self.role is Role.FOLLOWER:
             self._leader_contact = -inf
             self._given_way, self._behind = {}, {}

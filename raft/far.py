@@ -87,5 +87,5 @@ def snapshot_window_bytes(core: Core) -> int:
 
 
 def snapshot_retry_s(core: Core) -> float:
-    """To ask again means to send the whole window again."""
+    """While chunks flow: to ask again means to send the whole window again."""
     return core._settings.snapshot_retry_s + _SNAPSHOT_RETRY_TRIPS * core.round_trip_s

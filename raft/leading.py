@@ -317,7 +317,7 @@ def start_snapshot(core: Core, now: float, peer: str, progress: Progress) -> Non
 def ask_snapshot_offset(core: Core, now: float, peer: str, progress: Progress) -> None:
     assert progress.snapshot is not None
     progress.snapshot_synced = False
-    progress.snapshot_retry_at = now + far.snapshot_retry_s(core)
+    progress.snapshot_retry_at = now + core._settings.snapshot_retry_s + core.round_trip_s
     offset = progress.snapshot_held
     core._send(peer, SnapshotChunk(core.term, progress.snapshot, offset, b"", 0, core._round))
 

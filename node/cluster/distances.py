@@ -171,7 +171,7 @@ class Distances:
         try:
             if there:
                 nearest = min(there, key=self._members.__getitem__)
-                return _decode_row(await self._calls.call(nearest, METHOD, b"", timeout_s=ASK_S))  # type: ignore[no-any-return]
+                return _decode_row(await self._calls.call(nearest, METHOD, b"", timeout_s=ASK_S))
         except (ThaiyyalError, msgspec.MsgspecError, UnicodeDecodeError) as error:
             log.debug(
                 "a region has not told its round trips",
@@ -227,8 +227,8 @@ class Distances:
         )
         ways = [0.0 if region == self.region else row.get(region or "", inf) for region in voters.values()]
         self._way_s = 0.0 if status is None else way_to_majority_s(ways, len(status.voters))
-        members = () if status is None else (*status.voters, *status.learners)
-        elsewhere = {self._regions[id] for id in members if id in self._far and id not in self._dead}
+        of_log = () if status is None else (*status.voters, *status.learners)
+        elsewhere = {self._regions[id] for id in of_log if id in self._far and id not in self._dead}
         self._furthest_s = max((row.get(region, UNMEASURED_S) for region in elsewhere), default=0.0)
 
 

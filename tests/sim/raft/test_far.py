@@ -7,10 +7,13 @@ from dataclasses import replace
 
 import pytest
 
+from raft.core import Core
 from raft.effects import ReadReady, Role
 from raft.messages import PreVoteReply, PreVoteRequest
+from tests.seeds import fresh_seed
 from tests.sim.raft.lab import Lab
 from tests.sim.raft.regions import NAMES, Regions
+from tests.sim.raft.world import Node, plan_for, run
 
 MORE = 30 if os.environ.get("THAIYYAL_SOAK") == "1" else 1
 SEEDS = range(3 * MORE)
@@ -172,3 +175,18 @@ def test_a_leader_stays_while_its_heartbeats_wait_behind_a_long_frame():
             world[name].pump()
     assert world.leader is world["a1"]
     assert {world[name].core.leader_id for name in NAMES} == {"a1"}
+
+
+class FarNode(Node):
+    """Each life believes in another distance, and some are reluctant."""
+
+    def core_type(self, *, settings, **given) -> Core:  # type: ignore[override]
+        core = Core(settings=replace(settings, is_reluctant=self.rng.random() < 0.25), **given)
+        core.round_trip_s = self.rng.choice((0.0, 0.01, 0.08, 0.2))
+        return core
+
+
+def test_every_promise_is_kept_under_all_faults_whatever_the_cores_believe_of_distances():
+    first = fresh_seed()
+    for seed in range(first, first + 15 * MORE):
+        run(plan_for(seed, calm_s=120.0), FarNode)  # each chunk that is overtaken costs a snapshot seconds
