@@ -161,6 +161,7 @@ from workflow import resources
 from workflow.breakpoints import condition_work_max
 from workflow.importing import building, report
 from workflow.level2 import questions
+from workflow.regions import region_name_chars_max, regions_max
 from workflow.steps.base import Settings as LanguageSettings
 from workflow.templates import index, packed, parameters, template
 from workflow.trials import verdicts
@@ -729,6 +730,8 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("JOINING_S", lens.JOINING_S, "a node that was admitted and has not reported is `joining` so long"),
     ("ACTIONS_PER_LOOK_MAX", steering.ACTIONS_PER_LOOK_MAX, "changes of voters in one look of the autopilot"),
     ("STEPS_MAX", placing.STEPS_MAX, "changes of voters that the autopilot looks ahead, with regions"),
+    ("regions_max", regions_max, "of a cluster; a node that names one more is refused"),
+    ("region_name_chars_max", region_name_chars_max, "of `--region` and `--home`"),
     ("drill_s_min", region_rows.drill_s_min, "the shortest drill of a region"),
     ("drill_s_max", region_rows.drill_s_max, "the longest"),
     ("drills_kept_max", region_rows.drills_kept_max, "reports of drills; the oldest is forgotten"),
