@@ -84,7 +84,7 @@ def test_when_the_lost_region_is_back_the_replacement_is_finished() -> None:
 
 
 @pytest.mark.parametrize(("old", "has_arrived"), [("a2", True), ("b1", False)])
-def test_to_add_one_and_then_remove_one_stops_the_cluster_if_their_region_is_lost_between(
+def test_to_add_one_then_remove_one_stops_the_cluster_if_their_region_is_lost(
     old: str, has_arrived: bool
 ) -> None:
     world = replacing(old, knows_regions=False)
