@@ -24,8 +24,20 @@ from lab.layout import Layout
 from lab.network import LabRefused, Network, network
 from lab.nodes import Node, NodeTrouble
 from lab.rig import Rig, rig
+from lab.switch import enter
 
-__all__ = ["LabRefused", "Layout", "Network", "Node", "NodeTrouble", "Rig", "network", "regions", "rig"]
+__all__ = [
+    "LabRefused",
+    "Layout",
+    "Network",
+    "Node",
+    "NodeTrouble",
+    "Rig",
+    "enter",
+    "network",
+    "regions",
+    "rig",
+]
 
 
 @contextlib.contextmanager

@@ -13,7 +13,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -27,6 +27,7 @@ from thaiyyal.elsewhere import Away, Detour
 from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.files import File, from_json, to_json
 from thaiyyal.kept_logins import Login, changing_logins, keep_login, login_of
+from thaiyyal.lookout import Lookout
 from thaiyyal.ways import Way, Ways
 
 log = logging.getLogger(__name__)
@@ -55,6 +56,7 @@ class RetrySettings:
         True  # go to the region that a node names which is cut off; THAIYYAL_ELSEWHERE=0 says no, too
     )
     home_s: float = 5.0  # while it is there, it looks so often whether its own nodes take changes again
+    late_s: float = 1.5  # with regions, a host that owes an answer for so long is asked whether it is there
 
 
 AfterHold = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
@@ -96,6 +98,14 @@ class Connection:
         )
         self._away = Away(rest_s=self._retry.rest_s, look_s=self._retry.home_s)
         self._looking: asyncio.Task[None] | None = None
+        self._is_spread: bool | None = None  # does the cluster have several regions? None: no node has said
+        self._lookout = Lookout(
+            self._addresses.all,
+            late_s=self._retry.late_s,
+            connect_s=self._retry.connect_timeout_s,
+            rest=lambda address: self._addresses.failed(address, time.monotonic()),
+            wake=self._addresses.answered,
+        )
         self.owes_reason = False
         self._session: aiohttp.ClientSession | None = None
         self._window = Window(self._retry.at_once_max)
@@ -111,6 +121,7 @@ class Connection:
         """Close all connections."""
         if self._looking is not None and self._looking.cancel():
             await asyncio.wait({self._looking})
+        await self._lookout.close()
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -185,16 +196,17 @@ class Connection:
         is_in_doubt = False
         while True:
             address = self._choose(detour) if fail_over else self._addresses.first
+            is_watched = fail_over and repeatable is True and self._may_be_lost(address, answer_s)
             try:
                 if window is None:
                     answer = await self._attempt(
-                        address, method, path, query or {}, data, kind, answer_s, key
+                        address, method, path, query or {}, data, kind, answer_s, key, is_watched
                     )
                 else:
                     async with window:
                         wave = window.wave
                         answer = await self._attempt(
-                            address, method, path, query or {}, data, kind, answer_s, key
+                            address, method, path, query or {}, data, kind, answer_s, key, is_watched
                         )
                         window.widen()
                 if passing is not None and (found := passing(answer)) is not None:
@@ -247,6 +259,11 @@ class Connection:
             return self._away.address
         return detour.left.pop(0) if detour.left else self._addresses.choose(now)
 
+    def _may_be_lost(self, address: str, answer_s: float) -> bool:
+        """With its region, while there is another address to ask."""
+        is_spread = self._is_spread if self._is_spread is not None else not answer_s
+        return is_spread and self._addresses.all != (address,)
+
     def _answered(self, address: str, detour: Detour) -> None:
         if address in self._addresses.all:
             self._addresses.answered(address)
@@ -291,6 +308,7 @@ class Connection:
         kind: str,
         answer_s: float,
         key: str | None,
+        is_watched: bool = False,
     ) -> Any:
         timeout = aiohttp.ClientTimeout(
             total=self._retry.answer_timeout_s + answer_s, sock_connect=self._retry.connect_timeout_s
@@ -302,18 +320,22 @@ class Connection:
             way: Way | None = await self._way(address, path)
             while way is not None:
                 stream = None if data is None else io.BytesIO(data)  # a big body goes out in pieces
-                async with self._open().request(
-                    method,
-                    way.url + path,
-                    params=query,
-                    data=stream,
-                    headers=way.headers | headers,
-                    timeout=timeout,
-                    ssl=way.ssl,
-                    allow_redirects=False,  # they take the token along to nobody, and make a GET of a POST
-                ) as response:
+                async with (
+                    self._lookout.over(address) if is_watched else nullcontext(),
+                    self._open().request(
+                        method,
+                        way.url + path,
+                        params=query,
+                        data=stream,
+                        headers=way.headers | headers,
+                        timeout=timeout,
+                        ssl=way.ssl,
+                        allow_redirects=False,  # they take the token along to nobody, and make a GET of a POST
+                    ) as response,
+                ):
                     content = await _content(response)
                     if response.status < 300:
+                        self._is_spread = "X-Thaiyyal-Region" in response.headers
                         self.owes_reason |= _REASON_NEEDED in content
                         answer = from_json(content) if content else None
                         if response.status == 202 and _HELD.search(response.headers.get("Location", "")):

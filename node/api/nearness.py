@@ -70,6 +70,12 @@ def tell_freshness(reply: AnyReply, visit: Visit, outer: Visit | None) -> None:
         reply.headers += _lines(visit.freshness)
 
 
+def tell_region(reply: AnyReply, region: str) -> None:
+    """By this a client knows that its node may fall silent while others go on."""
+    if isinstance(reply, Reply | StreamReply) and b"X-Thaiyyal-Region" not in reply.headers:
+        reply.headers += b"X-Thaiyyal-Region: %b\r\n" % region.encode()
+
+
 def check_reach(call: Call) -> None:
     """For a call that would tell its refusals inside of a success. Raises Unavailable where this node is cut off."""
     vicinity = call.node.watch.vicinity

@@ -33,7 +33,7 @@ from node.api.counters import RequestCounters
 from node.api.entrance import Entrance
 from node.api.holding import Kept
 from node.api.judging import check
-from node.api.nearness import check_strong, tell_freshness, visit_of, with_elsewhere
+from node.api.nearness import check_strong, tell_freshness, tell_region, visit_of, with_elsewhere
 from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.presence import Presence
@@ -420,6 +420,8 @@ class ApiServer:
             reply = await route.handler(Call(request, route, parameters, self, caller, shown))
             if visit is not None:
                 tell_freshness(reply, visit, outer)
+                if vicinity is not None and inner is None:
+                    tell_region(reply, vicinity.region)
             if type(reply) is StreamReply and inner is None:
                 reply.bound(
                     partial(self.entrance.is_let_in, shown, route, parameters, request.headers),

@@ -1,0 +1,114 @@
+"""The Python client when hosts fall silent, as those of a lost region do: no connection is closed or refused."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from socket import create_server, socket
+
+import pytest
+from aiohttp import web
+
+from tests.regions_rig import LabRefused, Network, enter, network
+from thaiyyal import Unreachable
+from thaiyyal.connection import Connection, RetrySettings
+
+HASTY = RetrySettings(late_s=0.05, connect_timeout_s=1.0, answer_timeout_s=600.0, attempts_max=2)
+"""One repeat, so that it has to go to a host that is there; and no answer is given up for being late."""
+
+
+@dataclass
+class Hosts:
+    """Three that answer with their number, after `pause_s`."""
+
+    net: Network
+    headers: dict[str, str]
+    addresses: list[str] = field(default_factory=list)
+    asked: list[tuple[int, str]] = field(default_factory=list)  # host, idempotency key
+    pause_s: float = 0.0
+
+    async def answer(self, request: web.BaseRequest) -> web.Response:
+        host = int(request.host.partition(":")[0].rpartition(".")[2])
+        self.asked.append((host, request.headers["Idempotency-Key"]))
+        await asyncio.sleep(self.pause_s)
+        return web.json_response(host, headers=self.headers)
+
+
+@pytest.fixture(scope="module")
+def net() -> Iterator[Network]:
+    with contextlib.ExitStack() as stack:
+        try:
+            made = stack.enter_context(network(3, seed=1))
+        except LabRefused as error:
+            pytest.skip(f"hosts of their own are not possible here: {error}")
+        yield made
+
+
+def listening(net: Network, host: int) -> socket:
+    enter(os.open(net.namespace(host), os.O_RDONLY))
+    try:
+        return create_server((net.address(host), 0))
+    finally:
+        enter(os.open(net.namespace(net.client), os.O_RDONLY))
+
+
+@contextlib.asynccontextmanager
+async def served(
+    net: Network, *, region: bool = True, retry: RetrySettings = HASTY
+) -> AsyncIterator[tuple[Hosts, Connection]]:
+    hosts = Hosts(net, {"X-Thaiyyal-Region": "eu-west"} if region else {})
+    runner = web.ServerRunner(web.Server(hosts.answer), shutdown_timeout=0.1)
+    await runner.setup()
+    for host in net.hosts:
+        listener = listening(net, host)
+        await web.SockSite(runner, listener).start()
+        hosts.addresses.append("http://{}:{}".format(*listener.getsockname()))
+    connection = Connection(hosts.addresses, token="t", tenant=None, ca=None, retry=retry)
+    try:
+        yield hosts, connection
+    finally:
+        net.power(net.hosts, on=True)
+        await connection.close()
+        await runner.cleanup()
+
+
+@pytest.mark.parametrize("is_first", [False, True])
+async def test_calls_at_a_host_that_fell_silent_go_to_one_that_is_there(net: Network, is_first: bool) -> None:
+    async with served(net) as (hosts, connection), asyncio.timeout(60):
+        if not is_first:
+            assert await connection.call("POST", "/", key="before") == 1
+        net.power([1, 2], on=False)
+        assert await asyncio.gather(*(connection.call("POST", "/", key=key) for key in "ab")) == [3, 3]
+        assert sorted(hosts.asked[-2:]) == [(3, "a"), (3, "b")]
+
+
+async def test_a_host_that_is_only_slow_is_waited_for(net: Network) -> None:
+    async with served(net) as (hosts, connection):
+        hosts.pause_s = 1.3
+        assert await connection.call("POST", "/", key="a") == 1
+        assert hosts.asked == [(1, "a")]
+
+
+@pytest.mark.parametrize(("region", "repeatable"), [(False, True), (True, False)])
+async def test_without_regions_or_where_nothing_may_be_repeated_the_answer_is_waited_for(
+    net: Network, region: bool, repeatable: bool
+) -> None:
+    retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, attempts_max=2)
+    async with served(net, region=region, retry=retry) as (hosts, connection):
+        await connection.call("POST", "/", key="before")
+        net.power([1], on=False)
+        asyncio.get_running_loop().call_later(0.5, lambda: net.power([1], on=True))
+        assert await connection.call("POST", "/", key="a", repeatable=repeatable) == 1
+        assert hosts.asked == [(1, "before"), (1, "a")]
+
+
+async def test_when_all_are_silent_the_call_ends(net: Network) -> None:
+    retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, answer_timeout_s=600.0, attempts_max=2)
+    async with served(net, retry=retry) as (_, connection), asyncio.timeout(60):
+        await connection.call("POST", "/", key="before")
+        net.power(net.hosts, on=False)
+        with pytest.raises(Unreachable, match="no node answers"):
+            await connection.call("POST", "/", key="a")
