@@ -249,6 +249,7 @@ def one_copy() -> None:
 
     PayloadService._push_to = push_to  # type: ignore[method-assign]
     PayloadService.run = never  # type: ignore[method-assign]
+    PayloadService.is_complete = lambda self: True  # type: ignore[method-assign]
 
 
 BREAKS: Final[dict[str, Callable[[], None]]] = {

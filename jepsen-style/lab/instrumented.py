@@ -2,7 +2,7 @@
 
     python jepsen-style/lab/instrumented.py none|BROKEN start …       BROKEN: a name of ../broken.py
 
-- Its log is cut after some hundred entries (LAB_LOG_ENTRIES), so that snapshots are made, sent and installed, and
+- Its log is cut after 80 entries, in regions 300 (LAB_LOG_ENTRIES), so that snapshots are made, sent and installed, and
   segments dropped, many times in a minute and under every fault. 0: as users have it.
 - With LAB_STABLE_S a node that has caught up votes after so many seconds, not after ten.
 - With LAB_HOST, a network namespace, it goes there first.

@@ -12,7 +12,8 @@ from lab.api import ApiFailed
 from workloads.base import Event, Run, ended_once, ends
 
 WAIT_S: Final = 90.0
-LASTS_S: Final = (0.0, 0.5, 2.0, 14.0)  # the last one outlasts a lease, an election and the next lease
+SHORT_S: Final = (0.0, 0.5, 2.0)
+LONG_S: Final = 14.0  # outlasts a lease and an election: its next attempt could meet it
 RETRY: Final = {"max_attempts": 20, "initial_interval_s": 0.1, "max_interval_s": 1}
 
 
@@ -27,15 +28,16 @@ class Placed:
         self._requires: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Half of them require a region, the others prefer one or two."""
+        """Some require a region; the others prefer one or two, and most of these take long."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
             count += 1
             key = f"placed{number}.{count}"
             regions = rng.sample(run.working, min(rng.randint(1, 2), len(run.working)))
-            where: dict[str, Any] = {"region": regions[0]} if rng.random() < 0.5 else {"prefer": regions}
-            data = {"url": run.ledger.url(key), "seconds": rng.choice(LASTS_S)}
+            where: dict[str, Any] = {"region": regions[0]} if rng.random() < 0.4 else {"prefer": regions}
+            is_long = "prefer" in where and rng.random() < 0.7
+            data = {"url": run.ledger.url(key), "seconds": LONG_S if is_long else rng.choice(SHORT_S)}
             step = {"id": "work", "type": "lab_works", "data": data, "policy": {"retry": RETRY, **where}}
             self._requires[key] = where.get("region", "")
             run.record.write(self.name, "asked", key=key, value=where)
@@ -44,7 +46,7 @@ class Placed:
             if accepted is None:
                 return
             self._accepted[key] = accepted
-            await run.pause(rng.uniform(0.2, 1.0))
+            await run.pause(rng.uniform(0.3, 1.2))
 
     async def finish(self, run: Run) -> None:
         """What requires a region that is gone would wait for ever, and is cancelled."""

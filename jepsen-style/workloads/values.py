@@ -77,7 +77,7 @@ class Values:
             node = run.nodes[place % len(run.nodes)]
             async with gate:
                 if key in self._accepted:
-                    end = await run.end_of(self._accepted[key], max(until - run.record.now(), 0.0))
+                    end = await run.end_of(self._accepted[key], WAIT_S)
                     error = (end.get("error") or {}).get("code")
                     id, value = self._accepted[key], digest(end.get("final_output"))
                     run.record.write(self.name, "end", key=key, id=id, status=end["status"], error=error)
