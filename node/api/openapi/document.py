@@ -44,6 +44,7 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "limit",
             "retry_after_s",
             "leader_id",
+            "elsewhere",
             "last_event",
             "exact_until",
             "position",
