@@ -55,7 +55,8 @@ class NodeFacts:
             "modules": list(node.settings.worker.load),
             **({"raft": raft_facts(log)} if log is not None else {}),
             "payloads": node.payloads.stats(),
-            "runners": runner_facts(node.runners.pool.stats()),
+            "runners": runner_facts(node.runners.pool.stats())
+            | ({} if node.settings.slots else {"slots": 0}),
             "links": [link_facts(link) for link in links.mesh.links()],
         }
 

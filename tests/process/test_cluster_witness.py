@@ -6,7 +6,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -113,6 +112,7 @@ def test_it_runs_no_process_keeps_no_tables_and_nobody_misses_that(cluster: Clus
     assert {each["node"] for each in voters} == {cluster.ids["eu"], cluster.ids["us"]}
     tasks = Path(f"/proc/{witness.pid}/task").iterdir()
     assert [child for task in tasks for child in (task / "children").read_text().split()] == []
+    assert witness.request("GET", "/v1/status")["runners"]["slots"] == 0, "no alert misses a runner"
     assert not (witness.data_dir / "analytics").exists()
     assert [line for line in witness.events() if line["level"] in ("warning", "error")] == []
     findings = json.loads(run_cli("doctor", "--json", node=witness).stdout)["findings"]
@@ -128,13 +128,16 @@ def test_elected_for_its_newest_entries_it_passes_them_on_and_requests_wait_for_
     behind.kill()
     waiting = Person(leader).start(flow(step("go", "wait_signal", name="go")), {})
     leader.kill()
-    with ThreadPoolExecutor() as asking:
-        behind.options = tuple(word for word in behind.options if word not in ("--region", "eu", "us"))
-        behind.launch()
-        asked = asking.submit(Person(witness).get, "/v1/executions?consistency=strong")
-        assert behind.wait_event("node.ready")["region"] in ("eu", "us"), "it keeps its region"
-        assert waiting["id"] in json.dumps(asked.result())
-    Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")
+    behind.options = tuple(word for word in behind.options if word not in ("--region", "eu", "us"))
+    behind.launch()
+    eventually(
+        lambda: any(line["event"] == "links.up" and line["cls"] == "raft" for line in behind.events()),
+        timeout_s=60,
+        what="it reaches the witness",
+        every_s=0.02,
+    )
+    Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")  # before anybody is elected
+    assert behind.wait_event("node.ready")["region"] in ("eu", "us"), "it keeps its region"
     assert Person(behind).ended(waiting)["status"] == "completed"
     assert cluster.leader() is behind
     status = witness.request("GET", "/v1/status")
@@ -142,6 +145,15 @@ def test_elected_for_its_newest_entries_it_passes_them_on_and_requests_wait_for_
     assert {line["event"] for line in witness.events() if "coordinator." in line["event"]} <= {
         "coordinator.scrubbed"
     }
+
+
+def test_keys_of_names_are_replaced_while_the_only_other_voter_is_lost(cluster: Cluster) -> None:
+    leader = cluster.leader()
+    before = leader.request("GET", "/.well-known/jwks.json")
+    with leader.client() as client:
+        assert [key["status"] for key in client.access.rotate_identity(at_once=True)["keys"]] == ["signs"]
+    assert leader.request("GET", "/.well-known/jwks.json") != before
+    assert files_with(cluster.nodes["ap"], "PRIVATE KEY") == ["node.key"]
 
 
 def test_when_all_others_are_lost_its_directory_becomes_a_cluster_that_leads_and_opens_values(

@@ -18,6 +18,7 @@ from node.features.step_names.background import StepNames
 from node.features.step_names.questions import GIVE, PUBLISHED, SIGN, Signed, Wanted
 from node.features.step_names.state import names_of
 from node.identity.authority import make_key_and_csr, read_certificate
+from node.sites import NOWHERE
 from node.worker.door import Door, StepRefused
 from tests.cluster_rig import Links, MemoryCalls
 from tests.unit.coordinator.plans import chain, done
@@ -42,6 +43,7 @@ async def leading(directory, level=7):
         node = SimpleNamespace(
             node_id="n1", cluster_id="cluster", data_dir=directory, coordinator=rig.engine, watch=watch, door=door,
             calls=MemoryCalls(links, "n1"), voters=lambda: frozenset({"n1"}), names=NameSettings(),
+            full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NOWHERE,
             api_url=lambda: "http://n1", level=rig.engine.cluster_level, tell=told.append,
         )  # fmt: skip
         part = asyncio.create_task(StepNames.of(node).run())
