@@ -93,6 +93,7 @@ export interface Execution extends Omit<Summary, "error_message"> {
   parent?: string
   origin?: string
   expected_end?: Expected
+  waited_for_regions_s?: number
   /** The schedule that has started it, and the time that it covers. */
   started_by?: { kind: "schedule"; name: string; time: string; since: string }
 }

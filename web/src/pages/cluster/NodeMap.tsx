@@ -1,6 +1,6 @@
 /** Nodes around the one that leads, as far away as a message takes to them and back. */
 
-import type { Member } from "./Page"
+import type { Member } from "./shapes"
 
 const WIDTH = 340
 const HEIGHT = 190

@@ -218,6 +218,9 @@ export function ExecutionPage({ id }: { id: string }) {
         <Fact name="Took">
           {duration((execution.finished_at ? ms(execution.finished_at) : now) - ms(execution.created_at))}
         </Fact>
+        {!!execution.waited_for_regions_s && (
+          <Fact name="Waited for other regions">{duration(execution.waited_for_regions_s * 1000)}</Fact>
+        )}
         {execution.expected_end && (
           <Fact name="Expected end">
             <span title="80 of 100 executions like this one end within that time">

@@ -284,6 +284,10 @@ function Remedy({
     case "only_preemptible":
     case "no_worker":
     case "no_walls":
+    case "no_region":
+    case "region_away":
+    case "region_drained":
+    case "region_drill":
     case "workers_full":
     case "workers_draining":
     case "workers_paused":

@@ -72,6 +72,8 @@ const WORDS: Record<string, Schema> = {
   },
   priority: rare("Priority", "From 0 to 9; 9 goes first."),
   labels: rare("Node labels", "Only nodes that have all of them run the step."),
+  region: rare("Region", "Only nodes of this region run the step."),
+  prefer: rare("Preferred regions", "Tried in this order while they have room; else the nearest."),
   effect: rare("Effect", "Whether it may run twice after a crash: pure and read may."),
   schedule_to_start_s: rare("Wait for a worker, in seconds"),
   heartbeat_s: rare("Heartbeat, in seconds", "An attempt that is silent for so long is lost."),
@@ -89,6 +91,8 @@ const OF_WORKFLOW: Record<string, Schema> = {
     description:
       "Only nodes that have all of them run its steps: `code` and `42` for those with `--labels code=42`.",
   },
+  region: rare("Region", "Only nodes of this region run its steps."),
+  prefer: WORDS.prefer,
   concurrency: {
     ...WORDS.concurrency,
     properties: { ...WORDS.concurrency.properties, max: { title: "Executions at once" } },

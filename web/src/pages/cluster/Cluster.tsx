@@ -1,0 +1,115 @@
+/** The nodes: who leads, who votes, where and how far each is, and moving work off one. */
+
+import { Plus } from "lucide-react"
+import { useState } from "react"
+import { count } from "../../format"
+import { useEvery, useQuery } from "../../live"
+import { useAgain } from "../../parts/again"
+import { Fact, ProblemNote } from "../../parts/basics"
+import { refine } from "../../route"
+import { If } from "../../session"
+import type { ClusterFacts } from "../../shell"
+import { PastDrills } from "./Drills"
+import { JoinDialog } from "./JoinDialog"
+import { MemberCard } from "./MemberCard"
+import { NodeMap } from "./NodeMap"
+import { RegionPart, RegionTable } from "./Regions"
+import type { Member, Regions } from "./shapes"
+import "./page.css"
+
+export default function ClusterPage() {
+  const { data: cluster, error } = useQuery<ClusterFacts & { term: number; commit_index: number }>(
+    "/v1/cluster",
+  )
+  const { data, error: unknown, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
+  const [isAdding, setAdding] = useState(!!useAgain())
+  const members = data?.members ?? []
+  // A worker without a leader knows no members, and still sees the regions.
+  const isSpread = members.some(({ region }) => region) || unknown?.status === 503
+  const spread = useQuery<Regions>(isSpread ? "/v1/regions" : null, { gap_ms: 1000 })
+  useEvery(spread.reload, 2000, isSpread)
+  const regions = spread.data?.regions.length ? spread.data : undefined
+  const silent = regions?.regions.find(({ status }) => status === "silent")
+  const onDone = () => {
+    reload()
+    spread.reload()
+  }
+  const cards = (shown: Member[]) => (
+    <div className="cards">
+      {shown.map((member) => (
+        <MemberCard
+          key={member.id}
+          member={member}
+          isSilent={!!silent && member.region === silent.name}
+          isAsked={member.id === cluster?.answered_by}
+          onDone={onDone}
+        />
+      ))}
+    </div>
+  )
+  const names = [
+    ...new Set([
+      ...(regions?.regions.map(({ name }) => name) ?? []),
+      ...members.map(({ region = "" }) => region),
+    ]),
+  ]
+  return (
+    <div className="page">
+      <header className="top">
+        <h1>Cluster</h1>
+        <If may="cluster:admin">
+          <button onClick={() => setAdding(true)}>
+            <Plus size={14} aria-hidden="true" /> Add a node…
+          </button>
+        </If>
+      </header>
+      <ProblemNote problem={error ?? spread.error} />
+      {cluster && (
+        <div className="overview">
+          <dl className="facts">
+            <div className="fact big">
+              <dt>Survives the loss of</dt>
+              <dd>
+                {cluster.losses_survived} {cluster.losses_survived === 1 ? "voter" : "voters"}
+              </dd>
+            </div>
+            <Fact name="Voters">
+              {cluster.voters_live} of {cluster.voters} live
+            </Fact>
+            <Fact name="Nodes">
+              {cluster.members_up} of {cluster.members} up
+            </Fact>
+            <Fact name="Term">{cluster.term}</Fact>
+            <Fact name="Log">{count(cluster.commit_index)} entries</Fact>
+            <Fact name="Live executions">{count(cluster.executions_live)}</Fact>
+            <Fact name="Tasks">
+              {count(cluster.tasks_running ?? 0)} running, {count(cluster.tasks_queued ?? 0)} queued
+            </Fact>
+            <Fact name="Slots">{cluster.slots}</Fact>
+          </dl>
+          <NodeMap members={members} />
+        </div>
+      )}
+      {cluster?.next && !silent && <p className="note">{cluster.next}</p>}
+      {regions && <RegionTable view={regions} onDone={onDone} />}
+      {regions
+        ? names.map((name) => (
+            <RegionPart key={name} name={name} view={regions} onDone={onDone}>
+              {cards(members.filter(({ region = "" }) => region === name))}
+            </RegionPart>
+          ))
+        : cards(members)}
+      {regions && <PastDrills view={regions} />}
+      {isAdding && (
+        <JoinDialog
+          address={members.find(({ vote }) => vote === "leader")?.address ?? ""}
+          regions={names.filter(Boolean)}
+          onClose={() => {
+            setAdding(false)
+            refine({ again: undefined })
+          }}
+        />
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,86 @@
+/** A join token, as the command to run on the other host. It is shown once. */
+
+import { useState } from "react"
+import { makeToken, useAgain } from "../../parts/again"
+import { CopyButton, Dialog } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+
+/** As `checked_region` in workflow/regions.py. */
+const REGION_NAME = "[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
+const REGION_CHARS_MAX = 32
+
+/** By the role of the token: a witness joins as a voter. */
+const ROLE_OPTIONS: Record<string, string> = { worker: " --role worker", voter: " --role witness" }
+
+interface JoinProps {
+  address: string
+  /** Those that there are. */
+  regions: string[]
+  onClose: () => void
+}
+
+export function JoinDialog({ address, regions, onClose }: JoinProps) {
+  const [role, setRole] = useState(useAgain<{ role: string }>()?.role ?? "any")
+  const [region, setRegion] = useState("")
+  const [token, setToken] = useState<string>()
+  const where = region && ` --region ${region}`
+  const command = `thaiyyal-node start --join ${address} --token ${token}${where}${ROLE_OPTIONS[role] ?? ""}`
+  const make = async () => {
+    const body = { role, note: "from the console" }
+    setToken(await makeToken("/v1/cluster/tokens", body))
+    return "Token made"
+  }
+  return (
+    <Dialog title="Add a node" onClose={onClose} wide={!!token}>
+      {token ? (
+        <>
+          <p>
+            Run this on the new host within an hour. The token is good for one node, and is not shown again.
+          </p>
+          <pre className="command">{command}</pre>
+          <footer>
+            <CopyButton text={command} label="Copy the command" />
+          </footer>
+        </>
+      ) : (
+        <Form onDone={() => {}} work={make}>
+          <div className="field">
+            <label htmlFor="role">It may</label>
+            <select id="role" value={role} onChange={(event) => setRole(event.target.value)}>
+              <option value="any">hold the log and run tasks</option>
+              <option value="worker">run tasks only</option>
+              <option value="voter">vote only, as the witness in a third region</option>
+            </select>
+          </div>
+          <div className="field">
+            <label htmlFor="region">Region</label>
+            <input
+              id="region"
+              list="regions"
+              value={region}
+              onChange={(event) => setRegion(event.target.value.trim())}
+              required={regions.length > 0 || role === "voter"}
+              pattern={REGION_NAME}
+              maxLength={REGION_CHARS_MAX}
+              title="Small letters and digits, with hyphens between them"
+              autoComplete="off"
+              aria-describedby="region-hint"
+            />
+            <datalist id="regions">
+              {regions.map((name) => (
+                <option key={name} value={name} />
+              ))}
+            </datalist>
+            <small id="region-hint" className="hint">
+              Where it stands, such as eu-west; it keeps that.
+              {!regions.length && role !== "voter" && " Leave it empty while all nodes are in one place."}
+            </small>
+          </div>
+          <footer>
+            <button className="primary">Make a token</button>
+          </footer>
+        </Form>
+      )}
+    </Dialog>
+  )
+}

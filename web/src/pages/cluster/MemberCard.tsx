@@ -1,0 +1,169 @@
+/** One node, and what can be done with it. */
+
+import { at, post, send } from "../../api"
+import { between, count, duration, moment, ms } from "../../format"
+import { useNow } from "../../live"
+import { attempt, coded, Fact, Fold, StatusMark } from "../../parts/basics"
+import { If, useMay } from "../../session"
+import type { Member } from "./shapes"
+
+const SOON_MS = 14 * 86400_000
+
+interface CardProps {
+  member: Member
+  isAsked: boolean
+  /** Its region is, in a drill: it is not down, and comes back by itself. */
+  isSilent: boolean
+  onDone: () => void
+}
+
+export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
+  const status = isSilent ? "silent" : member.status
+  const now = useNow(60_000)
+  const canOperate = useMay("cluster:operate")
+  const path = at("cluster", "members", member.id)
+  const run = (done: string, work: () => Promise<unknown>) => void attempt(done, work).then(onDone)
+  const isGone = status === "down" || member.drained
+  const expires = member.certificate_expires_at
+  return (
+    <article className={`card is-${status}`}>
+      <header>
+        <h2>{member.address}</h2>
+        <StatusMark status={status} />
+      </header>
+      <p className="line">
+        <span className={`tag ${member.vote === "leader" ? "current" : ""}`}>
+          {member.vote === "none" ? "worker" : member.vote}
+        </span>
+        {member.witness && (
+          <span className="tag" title="It votes and keeps the log, runs nothing, and does not stay leader">
+            witness
+          </span>
+        )}
+        {member.draining && <span className="tag">{member.drained ? "drained" : "draining"}</span>}
+        {member.paused && (
+          <span className="tag" title={member.paused_reason}>
+            paused {member.paused_by && `by ${member.paused_by}`}
+          </span>
+        )}
+        {isAsked && <span className="tag">serves this page</span>}
+        {Object.entries(member.labels).map(([name, value]) => (
+          <span key={name} className="tag">
+            {name}={value}
+          </span>
+        ))}
+        {member.queues?.map((queue) => (
+          <span key={queue} className="tag">
+            queue {queue}
+          </span>
+        ))}
+      </p>
+      {member.detail && !isSilent && <p className="hint">{member.detail}</p>}
+      {member.slots > 0 && member.why_no_walls && <p className="hint">No walls: {member.why_no_walls}</p>}
+      <dl className="facts">
+        {!member.witness && (
+          <Fact name="Tasks / slots">
+            {member.running ?? "?"} / {member.slots}
+          </Fact>
+        )}
+        {member.expected_empty && <Fact name="Expected empty">{between(member.expected_empty)}</Fact>}
+        <Fact name="Behind">{member.lag_entries === null ? "–" : count(member.lag_entries)}</Fact>
+        <Fact name="Round trip">{member.rtt_ms === null ? "–" : `${member.rtt_ms.toFixed(1)} ms`}</Fact>
+        <Fact name="Gossip">{member.gossip}</Fact>
+        <Fact name="Version">{member.version}</Fact>
+        {!member.witness && (
+          <Fact name="Walls">{member.has_walls ? "yes" : member.has_walls === false ? "no" : "–"}</Fact>
+        )}
+        <Fact name="Since">{moment(member.joined_at)}</Fact>
+        {expires && (
+          <Fact name="Certificate">
+            <span className={ms(expires) - now < SOON_MS ? "bad" : ""}>
+              {duration(ms(expires) - now)} left
+            </span>
+          </Fact>
+        )}
+      </dl>
+      <Resources member={member} />
+      {canOperate && (
+        <footer className="line">
+          {member.vote === "voter" && member.status === "up" && !member.witness && (
+            <button
+              onClick={() => run("It leads now", () => post("/v1/cluster/leadership", { to: member.id }))}
+            >
+              Make it lead
+            </button>
+          )}
+          {member.vote === "leader" && (
+            <button onClick={() => run("Another node leads", () => post("/v1/cluster/leadership"))}>
+              Hand over
+            </button>
+          )}
+          {member.draining ? (
+            <button onClick={() => run("It gets tasks again", () => post(`${path}/drain`, { on: false }))}>
+              Stop draining
+            </button>
+          ) : (
+            <button
+              onClick={() =>
+                run("It gets no new tasks, and hands over what it holds", () =>
+                  post(`${path}/drain`, { on: true }),
+                )
+              }
+            >
+              Drain
+            </button>
+          )}
+          {!member.witness && (
+            <button
+              onClick={() =>
+                run(member.paused ? "It gets tasks again" : "It gets no new tasks, and stays", () =>
+                  post(`${path}/pause`, { on: !member.paused }),
+                )
+              }
+            >
+              {member.paused ? "Resume" : "Pause"}
+            </button>
+          )}
+          {isGone && (
+            <If may="cluster:admin">
+              <button className="danger" onClick={() => run("Forgotten", () => send("DELETE", path))}>
+                Forget it
+              </button>
+            </If>
+          )}
+        </footer>
+      )}
+    </article>
+  )
+}
+
+const GIB = 2 ** 30
+const RESOURCES = new Map([
+  ["cpu", "Processors"],
+  ["memory", "Memory"],
+])
+
+/** What steps with `resources` have there, of what it offers them. */
+function Resources({ member: { offered, reserved, limits, why_watched } }: { member: Member }) {
+  if (!offered) return null
+  const text = (name: string, amount = 0) => count(name === "memory" ? +(amount / GIB).toFixed(2) : amount)
+  return (
+    <>
+      <h3>Reserved / offered</h3>
+      <dl className="facts">
+        {Object.entries(offered).map(([name, amount]) => (
+          <Fact key={name} name={RESOURCES.get(name) ?? name}>
+            {reserved ? text(name, reserved[name]) : "?"} / {text(name, amount)}
+            {name === "memory" && " GiB"}
+          </Fact>
+        ))}
+        {limits && <Fact name="Limits">{limits === "kernel" ? "held by the kernel" : "watched"}</Fact>}
+      </dl>
+      {why_watched && (
+        <Fold title="Why limits are only watched">
+          <p className="hint">{coded(why_watched)}</p>
+        </Fold>
+      )}
+    </>
+  )
+}

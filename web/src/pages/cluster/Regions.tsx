@@ -1,0 +1,169 @@
+/** Regions: whether the loss of any is survived, how far they are from each other, and draining one. */
+
+import { type ReactNode, useState } from "react"
+import { at, post } from "../../api"
+import { count, sentence } from "../../format"
+import { attempt, coded, Dialog, StatusMark } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { If } from "../../session"
+import { DrillDialog, RunningDrill } from "./Drills"
+import { milliseconds, type Region, regionName, type Regions, runningDrill } from "./shapes"
+
+const ofAll = (up: number | null, all: number | null) =>
+  all === null ? "?" : up === all ? `${all}` : `${up} of ${all}`
+
+function voters(region: Region) {
+  const { voters, witnesses } = region
+  const also = voters === 1 ? "witness" : `${witnesses} witness${witnesses === 1 ? "" : "es"}`
+  return ofAll(region.voters_up, voters) + (witnesses ? ` (${also})` : "")
+}
+
+function roundTrip(from: Region, other: Region) {
+  const trip = from.round_trips.find(({ to }) => to === other.name)
+  return from === other ? "–" : trip ? milliseconds(trip.ms) : "?"
+}
+
+const rate = (per_s: number) => count(per_s < 10 ? +per_s.toFixed(1) : Math.round(per_s))
+
+export function RegionTable({ view, onDone }: { view: Regions; onDone: () => void }) {
+  const { regions, survives_any_loss: survives } = view
+  const others = regions.length > 1 ? regions : []
+  const drill = runningDrill(view)
+  return (
+    <section className="regions" aria-label="Regions">
+      <p className={`survival status is-${survives ? "up" : survives === null ? "down" : "suspect"}`}>
+        <i aria-hidden="true" />
+        <span>
+          <strong>{view.verdict.replace(/^./, (first) => first.toUpperCase())}</strong>
+          {view.commit_ms !== null && ` · a commit takes ${milliseconds(view.commit_ms)}`}
+        </span>
+      </p>
+      {[...view.missing, ...view.warnings].map((text) => (
+        <p key={text} className="note wait">
+          {coded(text)}
+        </p>
+      ))}
+      {view.plans.map((text) => (
+        <p key={text} className="note">
+          Planned: {coded(text)}
+        </p>
+      ))}
+      {drill && <RunningDrill drill={drill} isHere={view.answered_in === drill.region} onDone={onDone} />}
+      <div className="across" tabIndex={0} role="group" aria-label="Regions and their round trips">
+        <table className="plain">
+          <thead>
+            <tr>
+              <th>Region</th>
+              <th>Nodes</th>
+              <th>Voters</th>
+              <th>Leads</th>
+              <th>Tasks/s</th>
+              {others.map(({ name }) => (
+                <th key={name} title={`Round trip to ${regionName(name)}`}>
+                  to {regionName(name)}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {regions.map((region) => (
+              <tr key={region.name}>
+                <th scope="row">{regionName(region.name)}</th>
+                <td>{ofAll(region.nodes_up, region.nodes)}</td>
+                <td>{voters(region)}</td>
+                <td>{region.leads && "yes"}</td>
+                <td>{region.tasks_per_s === null ? "?" : rate(region.tasks_per_s)}</td>
+                {others.map((other) => (
+                  <td key={other.name}>{roundTrip(region, other)}</td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </section>
+  )
+}
+
+interface PartProps {
+  name: string
+  view: Regions
+  onDone: () => void
+  /** Its nodes. */
+  children: ReactNode
+}
+
+export function RegionPart({ name, view, onDone, children }: PartProps) {
+  const [asked, setAsked] = useState<"drain" | "drill">()
+  const region = view.regions.find((each) => each.name === name)
+  const drain = region?.drain
+  const undrain = () =>
+    void attempt(`${name} gets tasks again`, () => post(at("regions", name, "drain"), { on: false })).then(
+      onDone,
+    )
+  const close = () => {
+    setAsked(undefined)
+    onDone()
+  }
+  return (
+    <section className="region" aria-label={`Region ${regionName(name)}`}>
+      <header className="line">
+        <h2>{regionName(name)}</h2>
+        {region && <StatusMark status={region.status} />}
+        {region?.leads && <span className="tag current">leads</span>}
+        {region?.home && (
+          <span className="tag" title="The leader stands here when it can">
+            home
+          </span>
+        )}
+        {drain && <span className="tag">{drain.drained ? "drained" : "draining"}</span>}
+        {name && view.leader_id && (
+          <span className="line doings">
+            <If may="cluster:operate">
+              {drain ? (
+                <button onClick={undrain}>Undrain</button>
+              ) : (
+                <button onClick={() => setAsked("drain")}>Drain the region…</button>
+              )}
+            </If>
+            {!runningDrill(view) && (
+              <If may="cluster:admin">
+                <button onClick={() => setAsked("drill")}>Drill…</button>
+              </If>
+            )}
+          </span>
+        )}
+      </header>
+      {drain?.detail && <p className="hint">{coded(sentence(drain.detail))}</p>}
+      {!name && (
+        <p className="hint">
+          {coded("These count as one more region. Restart them one by one with `--region`.")}
+        </p>
+      )}
+      {children}
+      {region && asked === "drain" && <DrainDialog region={region} onClose={close} />}
+      {region && asked === "drill" && <DrillDialog region={region} view={view} onClose={close} />}
+    </section>
+  )
+}
+
+function DrainDialog({ region: { name, leads }, onClose }: { region: Region; onClose: () => void }) {
+  const drain = async () => {
+    await post(at("regions", name, "drain"), { on: true })
+    return `${name} gets no new tasks`
+  }
+  return (
+    <Dialog title={`Drain ${name}`} onClose={onClose}>
+      <Form work={drain} onDone={onClose}>
+        <p>
+          {leads && "The leader moves to another region. "}
+          Tasks that run in {name} end, and new ones go elsewhere. Steps that may run nowhere else wait until
+          it is undrained.
+        </p>
+        <footer>
+          <button className="primary">Drain</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
