@@ -579,6 +579,8 @@ def _voter_outlook(seat: Seat, memory: Memory, at: float, settings: AutopilotSet
         return f"{seat.id} drains and keeps its vote until another node can take it over"
     if memory.standings[seat.id].working:
         return ""
+    if seat.is_excused:
+        return f"the voter {seat.id} is silent in a drill of its region"
     if silent < settings.replace_after_s:
         left = settings.replace_after_s - silent
         since = f"is away for {silent:.0f} s" if silent >= 1 else "has just gone"
