@@ -100,10 +100,13 @@ class SpreadWorld(ClusterWorld):
         await self._until(has_level, 20.0, "the level is raised")
 
     def _fault(self, kind: str) -> None:
-        if self.rng.random() > 0.3:
+        if self.faults and self.rng.random() > 0.3:  # the first is always a region's
             super()._fault(kind)
             return
-        region, kind = self.rng.choice(REGIONS), self.rng.choice(["lost", "cut", "cut", "drained"])
+        region, kind = (
+            self.rng.choice(REGIONS),
+            self.rng.choice(["lost", "cut", "drained" if self.faults else "cut"]),
+        )
         there = [name for name in self.names if region_of(name) == region]
         self.faults[f"region {kind}"] += 1
         self.note("*", f"{region} is {kind}")
