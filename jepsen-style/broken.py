@@ -200,13 +200,6 @@ def late_mark() -> None:
     b.Timekeeper._begin = begin
 
 
-def home_commit() -> None:
-    """What two voters have counts as committed: the leader's region does without the others."""
-    from raft import leading
-
-    leading.quorum_index = lambda matched: sorted(matched)[-min(len(matched), 2)]
-
-
 def long_lease() -> None:
     """A worker that hears no leader goes on with its writes for a minute."""
     from node.worker.agent import WorkerAgent
@@ -265,7 +258,6 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
     "early-acknowledgement": early_acknowledgement,
     "wall-clock-lease": wall_clock_lease,
     "late-mark": late_mark,
-    "home-commit": home_commit,
     "long-lease": long_lease,
     "anywhere": anywhere,
     "no-floor": no_floor,

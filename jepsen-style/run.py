@@ -102,6 +102,9 @@ def main(given: Sequence[str] | None = None) -> int:
     except NodeTrouble as error:
         print(f"the run failed: {error}", file=sys.stderr)
         return 3
+    except KeyboardInterrupt:
+        print("the run was interrupted", file=sys.stderr)
+        return 3
     except Exception:
         traceback.print_exc()
         return 3

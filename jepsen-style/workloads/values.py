@@ -69,15 +69,18 @@ class Values:
         run.record.write(self.name, "early", key=key, node=node, value=digest(found))
 
     async def finish(self, run: Run) -> None:
-        """Each one is fetched once more; the nodes that are left take turns."""
+        """Each one is fetched once more; the nodes that are left take turns. It gives up WAIT_S after the last end."""
         gate = asyncio.Semaphore(8)
         until = run.record.now() + WAIT_S
 
         async def fetch(place: int, key: str) -> None:
+            nonlocal until
             node = run.nodes[place % len(run.nodes)]
             async with gate:
                 if key in self._accepted:
-                    end = await run.end_of(self._accepted[key], WAIT_S)
+                    end = await run.end_of(self._accepted[key], max(until - run.record.now(), 0.0))
+                    if end["status"] == "completed":
+                        until = run.record.now() + WAIT_S
                     error = (end.get("error") or {}).get("code")
                     id, value = self._accepted[key], digest(end.get("final_output"))
                     run.record.write(self.name, "end", key=key, id=id, status=end["status"], error=error)
