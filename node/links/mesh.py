@@ -56,6 +56,9 @@ OnDown = Callable[[str, str], None]
 LINK_PATH = "/cluster/link"
 _DOOR_LOOK_S: Final = 0.5
 """Between two looks at whether the node's own door still lets a link wait; its opening ends the wait at once."""
+_SILENT_HOLD_S: Final = 5.0
+"""A silent node lets a dial wait so long before it refuses it: else the others would shake hands all the time, which a
+lost machine does not cost them."""
 _REFUSALS_FOR_PEOPLE: Final = frozenset(
     {"cluster", "protocol", "same_node", "certificate", "removed", "role"}
 )
@@ -138,6 +141,7 @@ class Mesh:
         self._among: frozenset[str] | None = None  # while it is silent: the only peers
         self._silence = ""  # and why
         self._abandoned: list[Link] = []
+        self._speaks = asyncio.Event()
         self._told: set[tuple[str, str]] = set()  # refusals by others, in the log and still so
         self._handlers = {cls: _Handlers() for cls in LinkClass}
         self._background: set[asyncio.Task[None]] = set()
@@ -182,6 +186,7 @@ class Mesh:
             if pair.link is not None:
                 self._down(pair.link, "this node closes")
             self._release_waiters(pair)
+        self._speaks.set()
         for link in self._abandoned:
             link.abort()
         for socket in self._greeting:
@@ -380,6 +385,8 @@ class Mesh:
         """Have links with these only; None: with all again. The others are not told: their links go unanswered. `why`
         continues a sentence that begins with this node's name."""
         self._among, self._silence = None if peers is None else frozenset(peers), why
+        self._speaks.set()
+        self._speaks = asyncio.Event()
         for link in self._abandoned:
             link.abort()
         self._abandoned = [
@@ -743,6 +750,9 @@ class Mesh:
         certified = self._certified(request)
         if self.tls and certified is None:
             raise web.HTTPForbidden(text="a link needs a certificate of this cluster")
+        if self._among is not None and certified is not None and certified.node_id not in self._among:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._speaks.wait(), _SILENT_HOLD_S)
         if len(self._greeting) >= self.settings.hellos_max or self._closing:
             raise web.HTTPServiceUnavailable(text="too many connections at once")
         websocket = web.WebSocketResponse(

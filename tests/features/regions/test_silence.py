@@ -81,6 +81,17 @@ async def test_a_link_that_the_other_side_has_not_given_up_yet_is_made_anew():
         assert [heard[0] for heard in far.heard] == ["up", "down", "up"], "frames may have been lost between"
 
 
+async def test_a_dial_waits_at_a_silent_node_and_comes_through_when_that_speaks_again():
+    async with ends("a", "far", tls=True) as (a, far):
+        a.mesh.keep_among({"a"}, "is silent")
+        far.mesh.want("a", LinkClass.TASK)
+        await asyncio.sleep(0.3)
+        assert (far.status("a").dials, far.heard) == (1, [])
+        a.mesh.keep_among(None)
+        await until(lambda: far.heard)
+        assert far.status("a").dials == 1
+
+
 async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
     settings = Settings(
         probe_period_s=0.05, probe_timeout_s=0.02, gossip_period_s=0.01, rejoin_period_s=600.0
