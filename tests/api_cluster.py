@@ -129,6 +129,9 @@ class SeenFrom:
             trust=self._cluster.trust,
         )
 
+    async def regions(self) -> None:
+        return None
+
     async def members(self) -> list[MemberView]:
         self._check("members")
         return list(self._cluster.nodes.values())

@@ -13,6 +13,7 @@ import pytest
 
 from node.cluster.admin import ClusterAdmin
 from node.errors import Unavailable
+from node.sites import Site
 from tests.api_cluster import MemoryCluster
 from tests.api_server import Served, serve
 
@@ -249,6 +250,7 @@ async def test_more_backups_than_the_bound_are_refused_and_a_place_comes_back(tm
     ],
 )
 async def test_answers_keep_to_their_schemas(served: Served, method: str, template: str, path: str) -> None:
+    served.cluster.change("n1", labels=Site("eu", True, "us").labels())  # so that it has every field
     await call(served, "POST", "/v1/cluster/tokens")
     document = (await call(served, "GET", "/v1/openapi.json"))[1]
     async with served.http.request(method, path) as response:
