@@ -1,5 +1,5 @@
 """Working at the nearest node, on real nodes in regions that are apart: one cluster, whole at first, then with us-east
-cut off. The short run has one voter in each region, the soak 2-2-1 at full distance."""
+cut off. The short run has one voter in each region; the soak 2-2-1 at full distance, and a worker."""
 
 from __future__ import annotations
 
@@ -63,6 +63,7 @@ class World(NamedTuple):
     rig: Rig
     voter: Node
     worker: Node
+    """In the short run the voter."""
 
     def ask(self, node: Node, request: str, body: Any = None, **headers: str) -> Answer:
         return send(node, self.rig.token, request, body, **headers)
@@ -80,14 +81,14 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     (key := directory / "master.key").write_text(base64.b64encode(os.urandom(32)).decode())
     key.chmod(0o600)
     sealed = ("--slots", "1", "--encrypt-payloads", "--master-key-file", str(key))
-    how = {} if IS_SOAK else {"voters": (1, 1, 1), "round_trips_ms": (20, 30, 40)}
-    with regions(directory / "nodes", workers=("us-east",), step_options=sealed, **how) as rig:
+    how = {"workers": ("us-east",)} if IS_SOAK else {"voters": (1, 1, 1), "round_trips_ms": (20, 30, 40)}
+    with regions(directory / "nodes", step_options=sealed, **how) as rig:
         yield World(rig, rig.node("us-east"), rig.node("us-east", -1))
 
 
 def test_reads_are_answered_in_their_region_and_show_what_was_just_done_there(world: World) -> None:
     leader = world.rig.leader()
-    for node in (world.voter, world.worker, leader):
+    for node in dict.fromkeys((world.voter, world.worker, leader)):
         for version in (1, 2):
             definition = one_step("wait_signal", name=f"go{version}")
             assert (
@@ -161,7 +162,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
             thread.join(30)
         assert (seen[-1], seen.count(seen[0]), waited) == ("execution_completed", 1, ["completed"])
 
-        for node in (voter, worker):
+        for node in dict.fromkeys((voter, worker)):
             found = send(node, reader, f"GET /v1/executions/{ended.id}")
             assert (found.body["final_output"], found.is_near) == (big, True)
             for path in ("whoami", "workflows", "executions", f"executions/{ended.id}/logs", "statistics"):
