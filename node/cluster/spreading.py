@@ -316,6 +316,8 @@ class _Look:
                 return
         if not route.changes or not self._is_due:
             return
+        if not route.is_needed and not all(seat.history_complete for seat in self._voters):
+            return  # one that is to go may have what another still copies
         if route.changes[0] != Remove(self._leader.id):
             yield route.changes[0], ""
         else:

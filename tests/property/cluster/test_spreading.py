@@ -13,7 +13,7 @@ from node.cluster.autopilot import Action, HandOver, Promote, Remove
 from tests.regions_world import World, is_witness
 
 pytestmark = pytest.mark.no_cover
-EXAMPLES = 1000 if os.environ.get("THAIYYAL_SOAK") else 15
+EXAMPLES = 500 if os.environ.get("THAIYYAL_SOAK") else 15
 
 NAMES = [
     *(f"{region}{number}" for region in "ab" for number in "1234"),

@@ -215,7 +215,10 @@ def test_a_leader_whose_region_is_slow_for_long_goes_elsewhere_and_returns_when_
 def test_votes_move_to_a_region_that_is_clearly_nearer_after_a_quiet_time() -> None:
     world = always_survives(World(["a1", "a2", "d1", "d2", "cw"], ["b1", "b2"]))
     assert not [action for action in world.run(19).actions if isinstance(action, Promote | Learn)]
-    assert world.run(10).shape() == "a2 b2 c1"
+    world.gaps.add("a2")
+    assert world.run(10).shape() == "a2 c1 d2"
+    world.gaps.clear()
+    assert world.run(1).shape() == "a2 b2 c1"
 
 
 @pytest.mark.parametrize(
