@@ -116,6 +116,13 @@ def _members(state: State, tenant: str, name: str) -> object:
     return [(id, members[id].draining, _since(members[id].paused)) for id in sorted(named)]
 
 
+def _region(state: State, tenant: str, name: str) -> object:
+    """Its drain, and the last drill if that is its own. None without both, as a release that has no regions finds."""
+    drained, drill = state.regions.drained.get(name), state.regions.last_drill
+    found = drained and drained.since, drill.number if drill is not None and drill.region == name else None
+    return None if found == (None, None) else found
+
+
 def _of_feature(state: State, tenant: str, table: str, name: str) -> object:
     """A row has a revision, or it changes by itself, and people only pause it."""
     row = state.more[table].get((tenant, name)) if table in state.more else None
@@ -167,6 +174,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "packages": _packages,
     "breakers": _breaker,
     "members": _members,
+    "regions": _region,
     "marks": _marks,
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,

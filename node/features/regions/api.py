@@ -65,6 +65,7 @@ async def view(call: Call) -> AnyReply:
     body=RegionDrainBody,
     body_optional=True,
     problems=CHANGES,
+    row="regions name",
 )
 async def drain(call: Call) -> AnyReply:
     """Move the leader out of a region and give its nodes no new tasks, or take that back; 409 for the last region."""
@@ -81,6 +82,7 @@ async def drain(call: Call) -> AnyReply:
     {202: "Drill"},
     body=DrillBody,
     problems=CHANGES,
+    row="regions name",
 )
 async def drill(call: Call) -> AnyReply:
     """Let the nodes of a region fall silent for a time, once its writes have ended; 409 if that is not survived now.
@@ -99,6 +101,7 @@ async def drill(call: Call) -> AnyReply:
     Permission.CLUSTER_OPERATE,
     {202: "Drill"},
     problems=(400, 404, 409, 429, 503, 507),
+    row="regions name",
 )
 async def end_drill(call: Call) -> AnyReply:
     """End the drill of a region before its time; a node of another region has to be asked."""

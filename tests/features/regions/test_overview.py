@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import permutations
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -16,7 +17,10 @@ from msgspec.structs import replace as changed
 from cli import region_lines as lines
 from cli.health import Facts, examine
 from node.cluster.shortfall import Outlook
+from node.coordinator.state.regions import Drained
 from node.coordinator.state.regions import Drill as DrillRow
+from node.coordinator.state.state import State
+from node.coordinator.state.versions import version_of
 from node.features.regions.draining import DrainView
 from node.features.regions.drills.viewing import DrillView
 from node.features.regions.overview.picture import Seen, Stand, picture_of
@@ -233,3 +237,14 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
     calls = RegionCalls(Answers(with_drill("silent", leader_id=None)))
     with pytest.raises(Unreachable, match="ask a node of another region"):
         [each async for each in calls.follow((await calls.view()).drills[0])]
+
+
+def test_a_call_that_waits_for_agreement_is_void_once_its_region_was_drained_or_drilled() -> None:
+    state, request = State(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
+    versions = [version_of(state, "default", request)]
+    state.regions.put_drained("eu-west", Drained(NOW))
+    assert [version_of(state, "default", request)] == versions == [""]
+    state.regions.put_drained("us-east", Drained(NOW))
+    versions.append(version_of(state, "default", request))
+    state.regions.put_drill(DrillRow(1, "us-east", 10.0, "ann", NOW, "eu0", (), ()))
+    assert len({*versions, version_of(state, "default", request)}) == 3
