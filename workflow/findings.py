@@ -35,7 +35,6 @@ from workflow.level2.types import SHAPES
 from workflow.node_labels import written_labels
 from workflow.packages.findings import mistyped_fields, unknown_results
 from workflow.placing import FIELDS as PLACE_FIELDS
-from workflow.placing import has_place, without_place
 from workflow.plan import Plan
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
@@ -275,7 +274,7 @@ def _beside_policy(definition: Definition) -> Iterable[Problem]:
 
 
 def _ignored_labels(definition: Definition) -> Iterable[Problem]:
-    if without_place(definition.limits.labels) or b'"labels"' not in definition.canonical:
+    if definition.limits.labels or b'"labels"' not in definition.canonical:
         return
     tree = json.loads(definition.canonical, parse_int=float)
     if isinstance(tree.get("policy"), dict) and tree["policy"].get("labels"):
@@ -288,13 +287,15 @@ def _ignored_labels(definition: Definition) -> Iterable[Problem]:
 
 
 def _ignored_place(definition: Definition) -> Iterable[Problem]:
-    if has_place(definition.limits.labels) or b'"policy"' not in definition.canonical:
+    if b'"region"' not in definition.canonical and b'"prefer"' not in definition.canonical:
         return
     policy = json.loads(definition.canonical, parse_int=float).get("policy")
     for name in PLACE_FIELDS if isinstance(policy, dict) else ():
         if policy.get(name) is not None:
-            text = 'it is passed over, and any node runs the steps: write "language": 1 beside `policy`'
-            yield Problem(f"policy.{name}", text)
+            advice = 'put it into the policy of each step, or write "language": 2'
+            yield Problem(
+                f"policy.{name}", f"passed over at language level 1, so steps run in any region: {advice}"
+            )
 
 
 def _ignored_fields(definition: Definition) -> Iterable[Problem]:

@@ -7,6 +7,7 @@ of such a workflow do not depend on the modules: they are cut as if each Python 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, NoReturn
 
 from msgspec.structs import replace
@@ -33,27 +34,15 @@ def written_labels(tree: Mapping[str, Any]) -> dict[str, str]:
 
 
 def labels_in(tree: Mapping[str, Any]) -> dict[str, str]:
-    """Those that count. A payload without `language` may be the original's, which passes over any `policy`."""
+    """Those that count. A payload without `language` may be the original's, which passes over any `policy`. Level 1
+    passes over all of it but `labels`, so a `region` there may be somebody's own note."""
     if tree.get("language") is None:
         return {}
-    try:
-        return written_labels(tree) | _place_in(tree)
-    except PolicyInvalid:
-        return written_labels(tree)
-
-
-def _place_in(tree: Mapping[str, Any]) -> dict[str, str]:
-    policy = tree.get("policy")
-    return parse_place(policy) if isinstance(policy, dict) and tree.get("language") is not None else {}
-
-
-def place_problems(tree: Mapping[str, Any]) -> list[Problem]:
-    """Of `region` and `prefer` at level 1, which passes over the rest of a workflow's policy."""
-    try:
-        _place_in(tree)
-    except PolicyInvalid as error:
-        return [Problem(f"policy.{error.path}", str(error))]
-    return []
+    labels, policy = written_labels(tree), tree.get("policy")
+    if str(tree["language"]) == "2" and isinstance(policy, dict):
+        with suppress(PolicyInvalid):  # the loader says it
+            labels |= parse_place(policy)
+    return labels
 
 
 def contradictions(labels: Mapping[str, str], steps: Iterable[Step]) -> Iterator[Problem]:

@@ -34,7 +34,7 @@ from workflow.definition import Definition, FlowEdge, InputSpec, LoadError, Prob
 from workflow.graph import repeated_ids, unknown_targets
 from workflow.infer import infer_type
 from workflow.level2 import load as level2
-from workflow.node_labels import contradictions, labels_in, place_problems, stand_ins
+from workflow.node_labels import contradictions, labels_in, stand_ins
 from workflow.packages.data import faults_of
 from workflow.packages.pins import HEAD, NO_PACKAGES, Packages, chosen_for, pins_in, with_pins
 from workflow.packages.steps import step_types_of
@@ -290,7 +290,7 @@ class _Loader:
                 case "edges":
                     edges = self._edges(self._payload.array(value, "edges", "[]types.Edge") or [])
         inputs = self._inputs(tree.get("inputs"))
-        self._problems += [*place_problems(tree), *contradictions(labels, steps)]
+        self._problems += contradictions(labels, steps)
         self._add_graph_problems(edges)
         self._raise_problems()
         return Definition(

@@ -15,11 +15,6 @@ PREFERRED: Final = PREFER + REGION
 FIELDS: Final = ("region", "prefer")
 
 
-def has_place(labels: Mapping[str, str]) -> bool:
-    """Does the policy with these labels name a region?"""
-    return REGION in labels or PREFERRED in labels
-
-
 def without_place(labels: Mapping[str, str]) -> dict[str, str]:
     """Those that are written as `labels`."""
     return {name: value for name, value in labels.items() if name not in (REGION, PREFERRED)}

@@ -60,7 +60,7 @@ def places(plan: Plan) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("written", [EAST, BOTH, {"prefer": ["a"], "labels": {"region": "mine"}}])
 def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: Any, level: int) -> None:
     assert places(plan_of(flow(written, None, level=level))) == [written, {}]
-    assert places(plan_of(flow(None, whole=written, level=level))) == [written]
+    assert places(plan_of(flow(None, whole=written))) == [written]
     jsonschema.validate(written, policy_schema())
     jsonschema.validate(written, limits_schema())
 
@@ -85,37 +85,47 @@ def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: 
     ],
 )
 def test_what_is_no_region_or_no_list_of_them_is_refused(written: Any, said: str, level: int) -> None:
-    for drawn in (flow(written, level=level), flow(None, whole=written, level=level)):
+    for drawn in (flow(written, level=level), flow(None, whole=written)):
         with pytest.raises(LoadError) as raised:
             plan_of(drawn)
         assert said in raised.value.problems[0].message
     assert len(written) == 2 or not jsonschema.Draft202012Validator(policy_schema()).is_valid(written)
 
 
-@LEVELS
-def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires(level: int) -> None:
+def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires() -> None:
     south = {"prefer": ["ap-south"]}
-    assert places(plan_of(flow(EAST, south, None, whole=BOTH, level=level))) == [EAST, south, BOTH]
-    assert places(plan_of(flow(EAST, whole=EAST, level=level))) == [EAST]
+    assert places(plan_of(flow(EAST, south, None, whole=BOTH))) == [EAST, south, BOTH]
+    assert places(plan_of(flow(EAST, whole=EAST))) == [EAST]
     for name, other in (("region", {"region": "eu-west"}), ("prefer", south)):
         with pytest.raises(LoadError) as raised:
-            plan_of(flow(other, whole=EAST, level=level))
+            plan_of(flow(other, whole=EAST))
         [problem] = raised.value.problems
         assert problem.path == f"nodes[0].policy.{name}"
         assert "the whole workflow runs in us-east" in problem.message
 
 
-def test_a_payload_that_may_be_the_originals_is_warned_that_its_region_is_passed_over() -> None:
-    plan = plan_of(flow(None, whole=EAST, level=None))
-    assert places(plan) == [{}]
-    assert [each.path for each in findings(plan) if "passed over" in each.message] == ["policy.region"]
-    assert not [each for each in findings(plan_of(flow(None, whole=EAST, level=1))) if "policy" in each.path]
+@pytest.mark.parametrize("level", [None, 1])
+@pytest.mark.parametrize("own", [EAST, BOTH, {"region": "Sales, North"}, {"prefer": 5}])
+def test_level_1_passes_over_those_of_a_workflow_whatever_they_are_and_warns(own: Any, level: Any) -> None:
+    drawn = flow({"region": "eu-west"}, None, whole=own, level=level)
+    stored = load(json.dumps(drawn)).canonical
+    assert places(plan_of(drawn)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
+    warned = [each.path for each in findings(plan_of(drawn)) if "passed over" in each.message]
+    assert warned == [f"policy.{name}" for name in own]
+    trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s1", "step").definition
+    assert places(plan_of(trial))[-1] == {}
+
+
+@pytest.mark.parametrize("own", [EAST, {"prefer": "speed"}])
+async def test_such_a_workflow_runs_without_regions_and_below_their_level(own: Any) -> None:
+    async with level2(level=18) as it:
+        assert (await it.run(flow(None, whole=own, level=1))).status == "completed"
 
 
 def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_labels_do() -> None:
     def segments(whole: Any) -> int:
-        drawn = flow(None, None, whole=whole, level=1)
-        drawn["nodes"][0]["type"] = "own"
+        drawn = flow(None, None, whole=whole)
+        drawn["nodes"][0] |= {"type": "task", "data": {"step": "own"}}
         registry = {**LEVEL1, "own": stand_in("own", "pure")}
         return len(compile_plan(load(json.dumps(drawn), registry=registry, for_others=True)).segments)
 
@@ -130,7 +140,7 @@ def test_an_execution_may_move_to_a_version_that_runs_a_step_elsewhere() -> None
 
 @LEVELS
 def test_a_trial_runs_where_its_step_would(level: int) -> None:
-    for drawn in (flow(EAST, level=level), flow(None, whole=EAST, level=level)):
+    for drawn in (flow(EAST, level=level), flow(None, whole=EAST)):
         trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s0", "step").definition
         assert REGION not in json.dumps(trial)
         assert places(plan_of(trial))[-1] == EAST
@@ -141,7 +151,7 @@ def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
     assert places(plan_of(changed)) == [EAST]
 
 
-@pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH, level=1)])
+@pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH)])
 async def test_below_feature_level_19_it_is_neither_started_nor_registered(drawn: Any) -> None:
     async with level2(level=18) as it:
         for attempt in (it.start(drawn), it.register("placed", drawn)):
