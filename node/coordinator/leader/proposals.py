@@ -6,7 +6,7 @@ import asyncio
 import logging
 import random
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -443,6 +443,16 @@ class Proposing:
                 elif isinstance(command, c.ParkAttempts):
                     keys.update(command.attempts)
         return keys
+
+    def heard_from(self, nodes: Collection[str]) -> set[AttemptKey]:
+        """Of these, the ones that may have run at one of those nodes."""
+        return {
+            (command.id, command.segment, command.path, command.attempt)
+            for items in (self._inbox, self._big, self._failed, *self._sent.values())
+            for item in items
+            if isinstance(command := item.command, c.Completed | c.Lost)
+            and (command.node is None or command.node in nodes)
+        }
 
     def take(self, token: int) -> list[Item] | None:
         """The batch is applied: what it was made of, if it was proposed here."""

@@ -24,11 +24,13 @@ from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import Cluster, Worker
 from tests.unit.coordinator.plans import Seg, done, make_plan
 from workflow.messages import StepPolicy, Task
+from workflow.placing import PREFERRED
 from workflow.regions import REGION
 
 PLANS = {
     "write": make_plan([Seg(effect="write")], name="write"),
     "long": make_plan([Seg(effect="write", policy=StepPolicy(labels={REGION: "us"}))], name="long"),
+    "wish": make_plan([Seg(effect="write", policy=StepPolicy(labels={PREFERRED: "us"}))], name="wish"),
     "eu": make_plan([Seg(effect="write", policy=StepPolicy(labels={REGION: "eu"}))], name="eu"),
     "read": make_plan([Seg(effect="read", policy=StepPolicy(labels={REGION: "us"}))], name="read"),
 }

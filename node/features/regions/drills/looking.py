@@ -64,18 +64,19 @@ def change_under_way(state: State) -> str:
 
 
 def write_out(node: Coordinator, among: Collection[str] | None = None) -> str:
-    """A write that one of these workers has. None: that any has, or whose outcome is not committed."""
+    """A write that one of these workers has (None: any), or had while its outcome is not committed. The drill's next
+    command could pass that outcome, if it is big or the log has refused it once, and a new leader would take the write
+    for one that has never begun (leader/takeover.py)."""
     leader = node.leader
     if leader.takeover is not None:
         return "the reports of all workers to the new leader"
     for worker, key, ready in leader.scheduler.all_running():
         if ready.program.writes[key[1]] and (among is None or worker.id in among):
             return f"{_step(node.state, key)} on {worker.id}"
-    if among is None:
-        for key in leader.proposing.heard():
-            x = node.state.executions.get(key[0])
-            if x is not None and node.state.definitions[x.plan].program.writes[key[1]]:
-                return f"the outcome of {_step(node.state, key)}"
+    for key in leader.proposing.heard() if among is None else leader.proposing.heard_from(among):
+        x = node.state.executions.get(key[0])
+        if x is not None and node.state.definitions[x.plan].program.writes[key[1]]:
+            return f"the outcome of {_step(node.state, key)}"
     return ""
 
 
