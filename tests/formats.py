@@ -162,6 +162,8 @@ FAMILIES: Final[dict[str, Family]] = {
             operations.Why,
             operations.QueueView,
             operations.QueueDemand,
+            operations.QueueViewInRegions,
+            operations.QueueDemandInRegions,
             operations.BreakerView,
             views.Page,
             views.WorkflowView,

@@ -65,6 +65,8 @@ class Question(Struct, Generic[A], frozen=True, array_like=True):
     """Its only field travels by itself, in no array."""
     is_near: ClassVar[bool] = False
     """Any replica answers it rightly. For a route that reads near, one of the asker's region does (near/reading.py)."""
+    read_as: ClassVar[Any] = None
+    """What its answer is read as, where that may come with more fields than its type has."""
 
     async def answer(self, leader: Coordinator) -> A:
         """At the leader, for `current_caller()`. What it raises the asker gets."""
@@ -80,6 +82,8 @@ class Change(Struct, Generic[A], frozen=True, array_like=True):
     """Where no command has its tag, and says that."""
     is_remembered: ClassVar[bool] = True
     """A repetition gets the first answer. Else the state tells repetitions, and each is answered as that is then."""
+    read_as: ClassVar[Any] = None
+    """As of a question."""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> A:
         """As of a question. `in_doubt`: an earlier leader may have carried it out. Where a repetition is refused
@@ -117,7 +121,7 @@ def answer_of(kind: Kind) -> Any:
 @cache
 def answer_reader(kind: Kind) -> Callable[[bytes], Any]:
     """For what the leader sends."""
-    return msgspec.msgpack.Decoder(answer_of(kind)).decode
+    return msgspec.msgpack.Decoder(kind.read_as or answer_of(kind)).decode
 
 
 @cache

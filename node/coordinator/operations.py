@@ -195,7 +195,17 @@ class QueueDemand(Struct, frozen=True, kw_only=True, array_like=True):
     slots_busy: float
     slots_voters: int  # of `slots`
     workers: int
-    by_region: dict[str, int] = {}  # of `backlog`: those that may run in one region only
+
+    @property
+    def by_region(self) -> dict[str, int]:
+        """Of `backlog`: those that may run in one region only."""
+        return {}
+
+
+class QueueDemandInRegions(QueueDemand, frozen=True, kw_only=True):
+    """Sent where something waits for a region: an array has all its fields, and others are to have no byte more."""
+
+    by_region: dict[str, int] = {}
 
 
 class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
@@ -214,4 +224,14 @@ class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
     handed_out: int = 0
     unfit: int = 0
     claimed_by: str = ""  # who else `paused_by` said to be
-    by_region: dict[str, int] = {}  # of `waiting`: those that may run in one region only
+
+    @property
+    def by_region(self) -> dict[str, int]:
+        """Of `waiting`: those that may run in one region only."""
+        return {}
+
+
+class QueueViewInRegions(QueueView, frozen=True, kw_only=True):
+    """As `QueueDemandInRegions`."""
+
+    by_region: dict[str, int] = {}

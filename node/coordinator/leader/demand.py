@@ -12,10 +12,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Sized
 from typing import Final
 
+from msgspec.structs import asdict
+
 from node.coordinator.leader.scheduler import Scheduler
 from node.coordinator.leader.standing import by_region
 from node.coordinator.leader.workers import Worker
-from node.coordinator.operations import QueueDemand
+from node.coordinator.operations import QueueDemand, QueueDemandInRegions
 from workflow.resources import amounts_of
 
 LOOK_S: Final = 1.0
@@ -150,7 +152,7 @@ class Demand:
         slots, busy = sum(worker.slots for worker in takes), sum(map(_busy, takes))
         wanted = sum(open_to_nodes[queue] for queue in here)
         others = [worker for worker in takes if not worker.votes]
-        return QueueDemand(
+        view = QueueDemand(
             name=name,
             backlog=sum(backlog[queue] for queue in here),
             oldest_age_s=max(
@@ -162,8 +164,8 @@ class Demand:
             slots_busy=busy,
             slots_voters=slots - sum(worker.slots for worker in others),
             workers=len(others),
-            by_region=in_regions,
         )
+        return QueueDemandInRegions(**asdict(view), by_region=in_regions) if in_regions else view
 
 
 def worth(waiting: int, *, busy: float, slots: int, done_per_s: float) -> float:

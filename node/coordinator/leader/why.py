@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from node.coordinator.leader.lanes import Labels
 from node.coordinator.leader.scheduler import Scheduler
 from node.coordinator.leader.standing import Standing, by_region
 from node.coordinator.leader.why_regions import OR_PREFER, lack_of_region
-from node.coordinator.operations import QueueView, Reason, Status, Why
+from node.coordinator.operations import QueueView, QueueViewInRegions, Reason, Status, Why
 from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.starters import starters_of
@@ -674,20 +674,19 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
     for name in sorted(names):
         fitting = [worker for worker in scheduler.workers.values() if worker.accepts(name)]
         paused = state.paused_queues.get(name)
-        views.append(
-            QueueView(
-                name=name,
-                waiting=backlog.get(name, 0),
-                workers=len(fitting),
-                slots=sum(worker.capacity for worker in fitting),
-                paused_since=paused.since if paused is not None else None,
-                paused_by=paused.by if paused is not None else "",
-                claimed_by=paused.claimed_by if paused is not None else "",
-                reason=paused.reason if paused is not None else "",
-                waiting_since=oldest.get(name),
-                handed_out=handed_out.get(name, 0),
-                unfit=unfit.get(name, 0),
-                by_region=by_region(lanes, name),
-            )
+        view = QueueView(
+            name=name,
+            waiting=backlog.get(name, 0),
+            workers=len(fitting),
+            slots=sum(worker.capacity for worker in fitting),
+            paused_since=paused.since if paused is not None else None,
+            paused_by=paused.by if paused is not None else "",
+            claimed_by=paused.claimed_by if paused is not None else "",
+            reason=paused.reason if paused is not None else "",
+            waiting_since=oldest.get(name),
+            handed_out=handed_out.get(name, 0),
+            unfit=unfit.get(name, 0),
         )
+        in_regions = by_region(lanes, name)
+        views.append(QueueViewInRegions(**asdict(view), by_region=in_regions) if in_regions else view)
     return views

@@ -7,7 +7,14 @@ from typing import TYPE_CHECKING
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.needs import Work
 from node.coordinator.leader.why import queue_views
-from node.coordinator.operations import BreakerView, ForcedState, QueueDemand, QueueView
+from node.coordinator.operations import (
+    BreakerView,
+    ForcedState,
+    QueueDemand,
+    QueueDemandInRegions,
+    QueueView,
+    QueueViewInRegions,
+)
 from node.coordinator.run import commands as c
 from node.errors import Conflict, NotFound, Unavailable
 from node.tenants import may_see
@@ -21,6 +28,7 @@ class ListQueues(Question[list[QueueView]], frozen=True):
 
     method = "engine.queues"
     asked_by = "any node"
+    read_as = list[QueueViewInRegions]
 
     async def answer(self, leader: Coordinator) -> list[QueueView]:
         return queue_views(leader.state, leader.leader.scheduler)
@@ -31,6 +39,7 @@ class GetDemand(Question[list[QueueDemand]], frozen=True):
 
     method = "engine.demand"
     asked_by = "any node"
+    read_as = list[QueueDemandInRegions]
     is_bare = True
     queue: str | None = None
 
@@ -59,6 +68,7 @@ class PauseQueue(Change[list[QueueView]], frozen=True, tag=31):
     """Hand out nothing of a queue, or do again; what runs goes on. Conflict when it is not paused."""
 
     asked_by = "any node"
+    read_as = list[QueueViewInRegions]
     queue: str
     on: bool = True
     by: str = ""
