@@ -99,7 +99,7 @@ class Placing:
         worker.capacity = 0 if worker.is_drained else worker.credits
 
     def without_writes(self) -> list[str]:
-        """Members that certainly have none: their region fell silent for a drill when its last one had ended."""
+        """Members that certainly have none: their region fell silent for a drill once all its ends were committed."""
         state = self._leader.state
         drill = state.regions.drill
         if drill is None or drill.silent_at is None:
@@ -166,7 +166,7 @@ class Placing:
         for each in executions:
             parent = each.execution.parent
             if parent is not None and parent.id in self._leader.state.executions:
-                waited_s = waited_us(each.execution, each.definition.plan) / 1e6
+                waited_s = (waited_us(each.execution, each.definition.plan) or 0) / 1e6
                 self._note((parent.id, parent.segment, parent.path), waited_s)
 
     def _note(self, step: tuple[str, int, tuple[int, ...]], seconds: float) -> None:

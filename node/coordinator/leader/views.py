@@ -18,7 +18,6 @@ from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.journal import MIGRATED, Entry, Kind, measured, operation_of, timings_of, told
 from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
 from node.coordinator.state.usage import decode_usage, together
-from node.coordinator.state.waited import MARK as WAITED_MARK
 from node.coordinator.state.waited import waited_us, with_waited
 from node.tenants import name_of
 from workflow.messages import ControlPlan, StepError, Usage
@@ -69,10 +68,8 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
                 final = outputs[step]
                 break
     usage = together(_used_by(x)) if steps else None
-    for entry in x.journal:
-        if entry.usage is not None and WAITED_MARK in entry.usage:
-            usage = with_waited(usage or Usage(), waited_us(x, plan))
-            break
+    if (waited := waited_us(x, plan)) is not None:
+        usage = with_waited(usage or Usage(), waited)
     return ExecutionView(
         id=x.id,
         workflow_id=x.workflow_id,

@@ -57,7 +57,7 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     used = beginning.view.usage, view_of(replace(x, journal=rest), plan, nobody_runs, steps=True).usage
     usage = together(filter(None, used))
     if waited_in(usage):  # its path goes through both parts
-        usage = with_waited(usage, waited_us(x, plan))
+        usage = with_waited(usage, waited_us(x, plan) or 0)
     return replace(view, steps=steps, usage=usage)
 
 

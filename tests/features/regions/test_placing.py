@@ -10,15 +10,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from node.api.render import execution_json
+from node.cluster.questions import Change, answer_reader
 from node.coordinator.leader.views import nobody_runs, view_of
-from node.coordinator.leader.why import queue_views
+from node.coordinator.state import waited
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.waited import waited_in
+from node.features.queues.questions import GetDemand, ListQueues, PauseQueue
 from node.features.regions import state as rows
 from node.features.schedules.triggers.board import Needs, nodes_for
+from raft.errors import Overloaded
+from tests.features.regions.drill_rig import PLANS as DRILL_PLANS
+from tests.features.regions.drill_rig import world_of
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
@@ -89,6 +95,13 @@ async def why(cluster: Cluster, id: str) -> Any:
     return reason
 
 
+async def as_sent(cluster: Cluster, question: Any) -> tuple[list[int], Any]:
+    """(how many fields each view of the answer travels with, the answer as another node reads it)."""
+    in_doubt = [False] if isinstance(question, Change) else []
+    sent = msgpack.encode(await question.answer(cluster.coordinator, *in_doubt))
+    return [len(view) for view in msgpack.decode(sent)], answer_reader(type(question))(sent)
+
+
 def finish(cluster: Cluster, name: str) -> None:
     pool = cluster.all()[name].pool
     for key in list(pool.frames):
@@ -106,8 +119,9 @@ async def test_a_step_waits_for_its_region_while_other_nodes_are_free_and_why_sa
         assert "--region us-east" in reason.to_change
 
         leader = cluster.coordinator.leader
-        assert queue_views(leader.state, leader.scheduler)[0].by_region == {"us-east": 1}
-        assert [view.by_region for view in leader.demand.views(0.0)] == [{"us-east": 1}] * 2
+        for question in (ListQueues(), GetDemand(), PauseQueue("other")):
+            _, views = await as_sent(cluster, question)
+            assert [view.by_region for view in views if view.name == "default"] == [{"us-east": 1}]
         [shown] = cluster.remote.stats()["waiting_reasons"]
         assert (shown["labels"], shown["region"], leader.placing.waiting_for("us-east")) == ({}, "us-east", 1)
         assert cluster.where(await started(cluster, "wish")) in (["v1"], ["v2"])
@@ -206,6 +220,30 @@ async def test_members_that_are_silent_for_a_drill_leave_no_write_in_doubt(tmp_p
         assert (await cluster.coordinator.get(waiting)).status == ("queued" if is_drill else "failed")
 
 
+@virtual
+async def test_a_write_whose_outcome_is_slow_to_commit_does_not_run_twice_for_a_drill(tmp_path: Path) -> None:
+    async with world_of(tmp_path) as world:
+        world.stays.add(DRILL_PLANS["wish"].hash)
+        id, propose = await world.start("wish"), world.propose
+
+        def congested(node: str, entry: bytes) -> Any:
+            if id.encode() in entry:
+                raise Overloaded("too much is under way", limit="proposals", retry_after_s=0.1)
+            return propose(node, entry)
+
+        await world.drill("us")
+        await asyncio.sleep(1.05)
+        world.propose, pool = congested, world.all()[world.where(id)[0]].pool
+        pool.finish(next(iter(pool.frames)), done(DRILL_PLANS["wish"], 0))
+        await asyncio.sleep(3)
+        world.propose = propose
+        world.stays.clear()
+        world.elect("eu2")
+        assert (await world.ended(id, 120.0)).status == "completed"
+        assert list(world.starts().values()) == [1]
+        assert (await world.report()).silent_at is not None
+
+
 # ---- what distance costs
 
 TEN = chain(10)
@@ -249,6 +287,25 @@ async def test_an_execution_tells_the_ways_along_its_longest_path(tmp_path, monk
     async with spread(tmp_path, {"plan": plan}, behave=behaving(plan)) as cluster:
         monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
         assert await waited_s(cluster, await cluster.start()) == pytest.approx(commits * COMMIT_S, rel=0.01)
+
+
+@pytest.mark.parametrize("is_spread", [True, False])
+@virtual
+async def test_of_a_long_journal_only_what_is_new_is_read(tmp_path, monkeypatch, is_spread) -> None:
+    monkeypatch.setattr(Ways, "is_spread", is_spread)
+    plan, _ = WAITED_FOR["rounds, two abreast"]
+    async with spread(tmp_path, {"plan": plan}, behave=behaving(plan)) as cluster:
+        monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
+        id = await cluster.start()
+        x = cluster.coordinator.state.executions[id]
+        await cluster.ended(id)
+    parts = [replace(x, journal=x.journal[:length]) for length in range(2, len(x.journal) + 1)]
+    whole = [waited.waited_us(part, plan) for part in parts]
+    assert bool(whole[-1]) == is_spread
+    monkeypatch.setattr(waited, "_LONG", 1)
+    assert [waited.waited_us(part, plan) for part in parts[::-1] + parts] == whole[::-1] + whole
+    x.journal[:-1] = [None] * (len(x.journal) - 1)
+    assert waited.waited_us(x, plan) == whole[-1]
 
 
 @virtual
@@ -296,3 +353,7 @@ async def test_without_regions_nothing_is_told_whatever_a_runner_claims(tmp_path
         view = await cluster.ended(await cluster.start())
         assert (view.usage, b"regions" in execution_json(view)) == (None, False)
         assert cluster.coordinator.leader.scheduler.spread is None
+        await asyncio.sleep(1)
+        for question, fields in ((PauseQueue("default"), 11), (ListQueues(), 11), (GetDemand(), 9)):
+            counts, views = await as_sent(cluster, question)
+            assert (set(counts), views[0].by_region) == ({fields}, {})
