@@ -238,7 +238,7 @@ class Dispatching:
         if not self._leader.is_leading or not len(self._scheduler):
             return
         now, at = self._leader.cluster_time, self._loop.time()
-        if self._placing.ways.is_spread:
+        if self._placing.ways.is_spread or self._scheduler.spread is not None:
             self._placing.look(at)
         count_max = self._leader.admission.hand_outs(self._replica.state)
         if self._scheduler.has_sized and self._is_turn_of_sized(at):
@@ -266,7 +266,7 @@ class Dispatching:
                         "error": error.message,
                     },
                 )
-                worker.capacity = 0  # until it says otherwise
+                worker.capacity = worker.credits = 0  # until it says otherwise
                 for ready in batch:
                     self._scheduler.release(worker.id, key_of(ready))
                     self.push(ready, again=True)
