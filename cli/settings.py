@@ -119,8 +119,8 @@ class ConfiguredCommand(click.Command):
 
 
 def variable_of(key: str) -> str:
-    """`THAIYYAL_DATA_DIR` of `data_dir`."""
-    return f"THAIYYAL_{key.upper()}"
+    """`THAIYYAL_DATA_DIR` of `data_dir`. By custom `THAIYYAL_HOME` is where a program is installed: it is not read."""
+    return "THAIYYAL_HOME_REGION" if key == "home" else f"THAIYYAL_{key.upper()}"
 
 
 def arguments_of(context: click.Context) -> list[str]:

@@ -39,6 +39,17 @@ def has_been(site: Site, directory: Path = DATA) -> None:
     remember_site(directory, site)
 
 
+async def test_a_variable_that_says_where_the_program_is_installed_names_no_region(
+    command: Command, last, monkeypatch
+) -> None:
+    monkeypatch.setenv("THAIYYAL_HOME", "/opt/thaiyyal")
+    assert (await command("start")).status == 0
+    assert last().cluster.site == NOWHERE
+    monkeypatch.setenv("THAIYYAL_HOME_REGION", "us")
+    assert (await command("start", "--region", "eu")).status == 0
+    assert last().cluster.site == Site("eu", home="us")
+
+
 async def test_where_a_node_stands_is_told_beside_its_labels(command: Command, last, monkeypatch) -> None:
     monkeypatch.setenv("THAIYYAL_REGION", "eu")
     assert (await command("start", "--home", "us", "--labels", "region=mine")).status == 0
