@@ -95,7 +95,9 @@ def cluster(
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(network(voters + workers + 1, seed=seed))
         if layout is not None:
-            net.spread(dict(enumerate(layout.places(workers + 1), start=1)), layout.round_trips())
+            net.spread(
+                dict(enumerate([*layout.places(workers), layout.names[-1]], start=1)), layout.round_trips()
+            )
         nodes = Nodes(
             net,
             directory,

@@ -20,6 +20,10 @@ MIX = (
     "kill-writing"
 )
 
+REGIONS = "--regions 2,2,1 --delays 80,150,200"
+OF_REGIONS = "region-lost,region-cut,region-slow"
+SMALL = "--regions 1,1,1 --delays 80,150,200"
+
 BROKEN = {  # what a node does wrong -> the run that must see it, and whose verdict that is
     "early-timer": ("--nodes 1 --faults none --time 5 --workloads timers", "timers"),
     "repeated-writes": ("--nodes 1 --faults none --time 8 --workloads register", "register"),
@@ -39,14 +43,18 @@ BROKEN = {  # what a node does wrong -> the run that must see it, and whose verd
         "--nodes 1 --workers 1 --faults pause-random --time 25 --workloads effects",
         "effects",
     ),
+    "anywhere": (f"{SMALL} --faults none --time 10 --workloads placed", "placed"),
+    "no-floor": (f"{SMALL} --faults none --time 15 --workloads reads", "reads"),
+    "long-lease": (f"{SMALL} --faults region-cut --time 40 --workloads placed", "placed"),
+    "one-copy": (f"{SMALL} --faults region-gone --time 20 --workloads values", "values"),
 }
 IN_CI = ("early-timer", "repeated-writes")
 
 
-def run(directory: Path, *options: str) -> subprocess.CompletedProcess[str]:
+def run(directory: Path, *options: str, timeout_s: float = 280) -> subprocess.CompletedProcess[str]:
     """One run; skips the test where the machine does not allow it, and says why."""
     command = [*RUN, "--out", str(directory), *options]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=timeout_s, check=False)
     if done.returncode == NOT_POSSIBLE and "not possible here" in done.stderr:
         pytest.skip(done.stderr.strip().splitlines()[-1])
     return done
@@ -60,6 +68,36 @@ def test_every_promise_holds_through_faults(which: str, tmp_path: Path) -> None:
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
     if left_out := [line for line in done.stdout.splitlines() if line.startswith("left out: ")]:
         pytest.skip(f"every promise held, but not everything was tried here; {'; '.join(left_out)}")
+
+
+def test_every_promise_holds_when_the_region_of_the_leader_never_comes_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LAB_STABLE_S", "1")
+    options = (
+        f"{REGIONS} --workers 0 --faults region-gone --workloads effects,values,reads --time 12 --seed 1"
+    )
+    done = run(tmp_path / "run", *options.split())
+    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+
+
+@pytest.mark.skipif(not SOAK, reason="LEFT OUT: ten minutes each of faults in regions (THAIYYAL_SOAK=1)")
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("faults", [OF_REGIONS, f"{OF_REGIONS},region-gone", "all"])
+def test_every_promise_holds_through_faults_in_regions(faults: str, tmp_path: Path) -> None:
+    seed = fresh_seed()
+    done = run(
+        tmp_path / "run", *f"{REGIONS} --faults {faults} --time 600 --seed {seed}".split(), timeout_s=1400
+    )
+    assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
+
+
+@pytest.mark.skipif(not SOAK, reason="LEFT OUT: a minute of waiting in vain (THAIYYAL_SOAK=1)")
+def test_a_cluster_whose_majority_was_in_the_region_that_is_gone_is_convicted(tmp_path: Path) -> None:
+    options = "--regions 2,1 --delays 80 --workers 0 --faults region-gone --workloads none --time 10"
+    done = run(tmp_path / "run", *options.split())
+    assert done.returncode == 1, f"{done.stdout}\n{done.stderr}"
+    assert f"{'decisions':12} BROKEN" in done.stdout
 
 
 @pytest.mark.parametrize("name", BROKEN if SOAK else IN_CI)

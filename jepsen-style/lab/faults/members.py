@@ -30,15 +30,26 @@ async def join_node(field: Field) -> None:
 
 
 async def leave_node(field: Field) -> None:
-    """A member leaves in good order; a new one takes its place."""
+    """A member leaves in good order; a new one takes its place.
+
+    In regions a voter keeps its vote until no region's loss is fatal without it: meanwhile one more node stands in the
+    last region, which is the witness's.
+    """
     if not await field.may_lose_one():
         return
-    node = field.rng.choice(field.nodes.all)
+    node, spare = field.rng.choice(field.nodes.all), field.nodes.spare
+    is_helped = bool(node.region) and not node.is_worker
     async with field.alone(node):
+        if is_helped:
+            field.note(f"join: node {spare.host} in {spare.region}, for the time")
+            await asyncio.to_thread(field.join, spare)
         field.note(f"leave: node {node.host}")
         await asyncio.to_thread(field.leave, node)
         field.note(f"join: node {node.host} anew")
         await asyncio.to_thread(field.join, node)
+        if is_helped:
+            field.note(f"leave: node {spare.host}")
+            await asyncio.to_thread(field.leave, spare)
 
 
 async def drain_node(field: Field) -> None:
