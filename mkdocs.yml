@@ -49,6 +49,7 @@ nav:
       - HTTP API: api.md
       - HTTP API, route by route: openapi.md
       - GraphQL: graphql.md
+      - Regions: regions.md
       - Analytics: analytics.md
       - Resources and cost: cost.md
       - Suggestions: optimizing.md
