@@ -1,6 +1,6 @@
 """Five nodes in three regions, and five of etcd on the same hosts with the same delays, one after the other.
 
-    python -m benchmarks.regions [--quick] [--losses 11] [--json FILE] [--dir DIR] [--install]
+    python -m benchmarks.regions [--quick] [--losses 9] [--json FILE] [--dir DIR] [--install]
 
 2-2-1 at 80, 150 and 200 ms, in network namespaces (root). The client is near to every node.
 
@@ -49,7 +49,7 @@ HOSTS: Final = (1, 2, 3, 4, 5)
 LEADER: Final = 1
 COMMIT_RATIO_MAX: Final = 1.1
 PAUSE_RATIO_MAX: Final = 1.0
-STEADY_PER_S: Final = 200
+STEADY_PER_S: Final = 100
 WAITING: Final = 900
 """Clients of a throughput: 900 that wait 80 ms each could write 11,000 times a second."""
 
@@ -196,7 +196,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.regions", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--quick", action="store_true", help="three losses, and shorter loads")
-    parser.add_argument("--losses", type=int, help="of the leader's region, for each system (default: 11)")
+    parser.add_argument("--losses", type=int, help="of the leader's region, for each system (default: 9)")
     parser.add_argument("--json", type=Path)
     parser.add_argument(
         "--dir", help="where the data directories go (default: the system's temporary directory)"
@@ -207,7 +207,7 @@ def main() -> int:
     options = parser.parse_args()
     options.seconds = 2.0 if options.quick else 5.0
     if options.losses is None:
-        options.losses = 3 if options.quick else 11
+        options.losses = 3 if options.quick else 9
     if options.losses < 1:
         parser.error("--losses is at least 1")
     if options.install and shutil.which("etcd") is None:

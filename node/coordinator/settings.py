@@ -56,9 +56,9 @@ class Settings:
     """Batches under way at once, where disk or network are slow: the next need not wait for the commit of the last."""
     quick_commit_s: float = 0.005
     """Where commits take less, one batch is under way: each costs as much as ten starts, and they are half as many."""
-    far_proposals_max: int = 64
-    """Batches under way at once, where each commit goes to another region: they are spread over the way, so that none
-    waits for a commit before its own."""
+    far_proposals_max: int = 32
+    """Batches under way at once, where each commit goes to another region: half of them are spread over the way, so
+    that none waits for a commit before its own."""
     far_bytes_max: int = 16 * MIB
     """Of these batches together: half of what the log takes before it is committed."""
     far_gap_s: float = 0.002

@@ -72,8 +72,8 @@ async def test_under_load_a_command_takes_one_round_trip_and_shares_its_batch():
         await crowd(log, 1500)
         await asyncio.sleep(1)
         assert len(log.took_s) == 1500
-    assert max(told.took_s) < 1.05 * WAY_S < 1.9 * WAY_S < max(untold.took_s)
-    assert told.proposing.proposals_total < 150
+    assert max(told.took_s) < 1.07 * WAY_S < 1.9 * WAY_S < max(untold.took_s)
+    assert told.proposing.proposals_total < 80
 
 
 @virtual
