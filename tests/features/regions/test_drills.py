@@ -119,6 +119,18 @@ async def test_the_silent_speak_again_by_themselves_when_the_leader_dies_and_sta
 
 
 @virtual
+async def test_a_leader_that_comes_after_its_time_does_not_call_a_broken_silence_completed(tmp_path):
+    async with world_of(tmp_path) as world:
+        await world.drill("us")
+        await world.when(lambda: world.row.tasks_repeated is not None)
+        world.election_s = math.inf
+        world.depose()
+        await asyncio.sleep(12)
+        world.elect("eu1")
+        assert (await world.report()).outcome == "ended_early"
+
+
+@virtual
 async def test_a_node_that_restarts_falls_silent_again_and_one_that_stays_down_is_named(tmp_path):
     async with world_of(tmp_path) as world:
         await world.drill("eu", 30)

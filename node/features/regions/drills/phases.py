@@ -117,13 +117,15 @@ def _keep_silent(drill: Drill, seen: Seen) -> Next:
         return Next(propose=_pause(drill, seen))
     unheard = sorted(id for id, for_s in seen.unheard.items() if for_s > UNHEARD_S)
     alone = sorted(id for id, why in seen.spoke.items() if why != "time")
+    # A new leader asks before it believes that the silence has lasted.
+    has_asked = seen.have_all_told or seen.now - seen.led_since >= COUNTED_AFTER_S
     if seen.faltering:
         early = seen.faltering
     elif alone:
         early = f"no leader with a majority told {names(alone)} to go on, so the region spoke again"
     elif seen.is_inside and is_heir:
         early = f"{seen.leader} of {drill.region} was not silent, and was elected"
-    elif seen.spoke or seen.now >= drill.silent_at + drill.for_s:
+    elif seen.spoke or (has_asked and seen.now >= drill.silent_at + drill.for_s):
         return Next("speak", WindUpDrill(drill.number, "completed", f"it lasted its {drill.for_s:g} s"))
     elif unheard:
         early = f"{names(unheard)} did not fall silent"

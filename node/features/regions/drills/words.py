@@ -80,6 +80,7 @@ class Quiet:
         elif word.kind == "be_silent":
             self._until = min(self._until, now + word.left_s) if self.is_silent else now + word.left_s
             self.is_silent, self._word_by = True, now + word.patience_s
+            self.look(now)
 
     @property
     def speaks_at(self) -> float:
