@@ -85,7 +85,7 @@ class Runners:
                 role=settings.cluster.role,
                 version=VERSION,
                 slots=settings.slots,
-                queues=list(settings.cluster.queues) or None,
+                queues=settings.cluster.told_queues(),
                 labels=settings.cluster.told_labels(),
                 level=schema().level,
                 means=None if is_witness else self._means(NOT_MEASURED),

@@ -76,6 +76,10 @@ class ClusterSettings:
         if self.site.is_witness and (self.role != "voter" or not self.site.region):
             raise ValueError("a witness has the role of a voter, and a region")
 
+    def told_queues(self) -> list[str] | None:
+        """What the leader hears. None: every queue; a witness takes none."""
+        return [] if self.site.is_witness else list(self.queues) or None
+
     def told_labels(self) -> dict[str, str]:
         """What the others hear: the user's own, and where the node stands."""
         return {**self.labels, **self.site.labels()}

@@ -120,6 +120,13 @@ def test_it_runs_no_process_keeps_no_tables_and_nobody_misses_that(cluster: Clus
     assert [text for text in bad if cluster.ids["ap"][:6] in text or "key" in text] == []
 
 
+def test_it_is_no_worker_of_any_queue(cluster: Cluster) -> None:
+    home = cluster.nodes["eu"]
+    home.request("POST", "/v1/queues/mail/pause", {})
+    queues = {queue["name"]: queue for queue in home.request("GET", "/v1/queues")["queues"]}
+    assert (queues["mail"]["workers"], cluster.members()["ap"]["queues"]) == (2, [])
+
+
 def test_elected_for_its_newest_entries_it_passes_them_on_and_requests_wait_for_the_next(
     cluster: Cluster,
 ) -> None:
