@@ -10,9 +10,10 @@ from typing import Final
 import msgspec
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.signing import ADMIT, admission_of
+from node.cluster.signing import ADMIT, ADMIT_WITNESS, admission_of, witness_too_early
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.feed import Piece
+from node.coordinator.state.levels import REGIONS_LEVEL, outlook
 from node.coordinator.state.store.history_copy import joined
 from node.errors import ThaiyyalError, Unavailable
 from node.links.calls import Calls
@@ -47,6 +48,7 @@ class ReplicaCalls:
         self._nearest_first = nearest_first
         calls.serve(PLAN, self._on_plan)
         calls.serve(ADMIT, self._on_admit)
+        calls.serve(ADMIT_WITNESS, self._on_admit_witness)
         calls.serve(CHANGES, self._on_changes)
         coordinator.fetch_changes = self._fetch_changes
         calls.serve_stream(HISTORY_PAGE, coordinator.stream_history_page)
@@ -60,6 +62,13 @@ class ReplicaCalls:
         token_hash, member = admission_of(payload)
         await self._coordinator.admit(token_hash, member)
         return b""
+
+    async def _on_admit_witness(self, caller: str, payload: bytes) -> bytes:
+        await self._coordinator.read_barrier()
+        if outlook(self._coordinator.members()).reachable < REGIONS_LEVEL:
+            raise witness_too_early()
+        self._coordinator.check_level(REGIONS_LEVEL)
+        return await self._on_admit(caller, payload)
 
     async def _on_changes(self, caller: str, payload: bytes) -> bytes:
         after, up_to = msgspec.msgpack.decode(payload, type=tuple[int, int])

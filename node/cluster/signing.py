@@ -25,12 +25,14 @@ from node.coordinator.state.trust import Trust
 from node.errors import NotFound, RequestInvalid, ThaiyyalError, Unavailable
 from node.identity.authority import CERTIFICATE_DAYS, Authority, hosts_of, key_hash
 from node.identity.identity import Identity, load_ca_key
-from node.identity.join_messages import JoinAdmission, JoinRequest
+from node.identity.join_messages import WITNESS_TOO_EARLY, JoinAdmission, JoinRequest
 from node.identity.keeper import IdentityKeeper
+from node.sites import site_of
 
 log = logging.getLogger(__name__)
 
 ADMIT: Final = "join.admit"
+ADMIT_WITNESS: Final = "join.admit_witness"  # the same; a leader that knows no witnesses does not answer it
 SIGN: Final = "join.sign"
 CA_KEY: Final = "join.ca_key"
 _TIMEOUT_S: Final = 15.0
@@ -128,7 +130,13 @@ class Signing:
         payload = msgspec.msgpack.encode(
             _Admission(admission.token_hash, admission.key_hash, admission.request)
         )
-        await self._calls.call(await self._watch.wait(_TIMEOUT_S), ADMIT, payload, timeout_s=_TIMEOUT_S)
+        method = ADMIT_WITNESS if site_of(admission.request.labels).is_witness else ADMIT
+        try:
+            await self._calls.call(await self._watch.wait(_TIMEOUT_S), method, payload, timeout_s=_TIMEOUT_S)
+        except RequestInvalid as error:
+            if method == ADMIT_WITNESS and error.detail_code == "role_forbidden":
+                raise witness_too_early() from error
+            raise
 
     async def sign(self, csr: bytes, node_id: str) -> bytes:
         """A certificate for an admitted node: from here, or from somebody who can."""
@@ -249,6 +257,11 @@ class Signing:
                 f"this node cannot keep the key of the CA, so it signs nothing: {error.strerror or error}"
             ) from error
         self._stored.add(authority.ca_cert)
+
+
+def witness_too_early() -> RequestInvalid:
+    """Beside members of an earlier release."""
+    return RequestInvalid(WITNESS_TOO_EARLY, code="witness_too_early", status=409)
 
 
 def admission_of(payload: bytes) -> tuple[bytes, Member]:

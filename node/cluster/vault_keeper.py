@@ -180,10 +180,7 @@ class VaultKeeper(VaultRows):
         has, said_at = self._leader_has_masters
         now = asyncio.get_running_loop().time()
         if now - said_at > _STALE_S:
-            try:
-                has = await self._ask(HAS_MASTERS, b"") == b"yes"
-            except RequestInvalid:  # a leader of an earlier release does not say
-                has = True
+            has = await self._ask(HAS_MASTERS, b"") == b"yes"
             self._leader_has_masters = has, now
         return has
 

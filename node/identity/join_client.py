@@ -43,6 +43,8 @@ from node.identity.join_messages import (
     ANSWER_BYTES_MAX,
     CA_PATH,
     JOIN_PATH,
+    WITNESS_PROTOCOL,
+    WITNESS_TOO_EARLY,
     JoinAnswer,
     JoinCall,
     JoinProblem,
@@ -329,6 +331,8 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
     if problem.again or status >= 500:
         wait_s = min(float(retry_after), 10.0) if retry_after.isdigit() else None
         raise _TryAgain(problem.code, problem.message, wait_s=wait_s)
+    if problem.code == "protocol_unknown" and call.request.protocol_min == WITNESS_PROTOCOL:
+        problem = JoinProblem(code="witness_too_early", message=WITNESS_TOO_EARLY)
     advice = _ADVICE.get(problem.code)
     message = f"{target} refuses the join: {problem.message}"
     if advice:  # the cluster's own is left out

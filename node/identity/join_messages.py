@@ -16,7 +16,14 @@ JOIN_PATH: Final = "/cluster/join"
 CALL_BYTES_MAX: Final = 64 * 1024  # a request for a certificate and a member's few fields
 ANSWER_BYTES_MAX: Final = 1024 * 1024
 MEMBERS_MAX: Final = 1000  # addresses in an answer: the rest is learnt by gossip
-PROTOCOL: Final = 1  # the highest version of the protocol between nodes that this code speaks
+PROTOCOL: Final = 1  # the version that voters and workers speak
+WITNESS_PROTOCOL: Final = 2
+"""The only one that a witness speaks, so that a node which would take it for a voter refuses it."""
+WITNESS_TOO_EARLY: Final = (
+    "a witness joins only when all members are of release 0.21 or newer: older ones would take it for a voter, and "
+    "give it keys and the lead. Upgrade or remove them (`thaiyyal-node members` shows the versions), and start it "
+    "again with the same token"
+)
 
 
 class JoinRequest(Struct, frozen=True, kw_only=True):

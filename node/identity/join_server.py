@@ -35,7 +35,7 @@ from node.identity.identity import Identity
 from node.identity.join_messages import (
     CALL_BYTES_MAX,
     MEMBERS_MAX,
-    PROTOCOL,
+    WITNESS_PROTOCOL,
     JoinAdmission,
     JoinAnswer,
     JoinCall,
@@ -114,7 +114,7 @@ class JoinServer:
         *,
         attempts_per_s: float = 5.0,
         joins_max: int = 64,
-        protocol: tuple[int, int] = (1, PROTOCOL),
+        protocol: tuple[int, int] = (1, WITNESS_PROTOCOL),
     ) -> None:
         """`identity`: of this node, as it is now. `admit` goes to the leader and raises ThaiyyalError; `sign` gives a
         certificate (PEM) for (CSR, node id); `members` are (id, cluster address). `protocol`: the lowest and highest

@@ -66,6 +66,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.packages.machines": _VOTER,
     # of a node that lets another one join, which any node may be asked to
     "call.join.admit": _ANY,
+    "call.join.admit_witness": _ANY,
     "call.join.sign": _ANY,
     # of its own leader, for itself
     "call.trust.follow": _ANY,

@@ -21,7 +21,7 @@ from node.features import schema
 from node.identity.authority import Authority, fingerprint, hosts_of, make_key_and_csr
 from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_identity
 from node.identity.join_client import join_cluster
-from node.identity.join_messages import JoinRequest
+from node.identity.join_messages import PROTOCOL, WITNESS_PROTOCOL, JoinRequest
 from node.identity.join_tokens import parse
 from node.identity.own_pki import OwnPkiInvalid
 from node.process.settings import ClusterSettings, NodeSettings
@@ -160,6 +160,7 @@ async def establish(settings: NodeSettings, *, address: str) -> Identity:
             "prints one"
         )
     await asyncio.to_thread(remember_site, directory, cluster.site)  # it counts once the identity is there
+    protocol = WITNESS_PROTOCOL if cluster.site.is_witness else PROTOCOL
     joined = await join_cluster(
         directory,
         addresses=cluster.join,
@@ -170,8 +171,10 @@ async def establish(settings: NodeSettings, *, address: str) -> Identity:
             address=address,
             role=cluster.role,
             version=version("thaiyyal-node"),
+            protocol=protocol,
+            protocol_min=protocol,
             slots=settings.slots,
-            queues=list(cluster.queues) or None,
+            queues=cluster.told_queues(),
             labels=cluster.told_labels(),
             level=schema().level,
         ),
