@@ -30,9 +30,15 @@ CHUNK_BYTES: Final = (
 )  # a snapshot of the lab's small state is sent in several pieces; not between regions
 
 
+def _name_of(task: asyncio.Task[Any]) -> str:
+    """For one without a name: what it runs."""
+    name = task.get_name()
+    return getattr(task.get_coro(), "__qualname__", name) if name.startswith("Task-") else name
+
+
 def tell_tasks(*_: object) -> None:
     """How many tasks there are of each name, without the ids and numbers in it."""
-    names = Counter(re.sub(r"[0-9a-f]{6,}|[0-9]+", "#", task.get_name()) for task in asyncio.all_tasks())
+    names = Counter(re.sub(r"[0-9a-f]{6,}|[0-9]+", "#", _name_of(task)) for task in asyncio.all_tasks())
     path = Path(os.environ["LAB_TASKS"])
     path.with_suffix(".new").write_text(json.dumps(names))
     path.with_suffix(".new").rename(path)

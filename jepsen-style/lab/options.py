@@ -35,9 +35,15 @@ def layout_of(parser: argparse.ArgumentParser, arguments: argparse.Namespace) ->
     if arguments.nodes is not None:
         parser.error("--regions says how many vote: leave out --nodes")
     try:
-        return Layout(arguments.regions, arguments.delays or ())
+        layout = Layout(arguments.regions, arguments.delays or ())
     except ValueError as error:
         parser.error(f"--regions and --delays: {error}")
+    if len(layout.voters) >= 3 and 2 * max(layout.voters) > sum(layout.voters):
+        parser.error(
+            f"--regions: with three regions the autopilot gives none a majority, so {layout} would not all vote; "
+            "2,1 is a cluster that does not survive the loss of its first region"
+        )
+    return layout
 
 
 def faults_of(parser: argparse.ArgumentParser, text: str, layout: Layout | None) -> list[str]:

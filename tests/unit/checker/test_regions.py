@@ -77,6 +77,7 @@ def test_the_only_voter_of_the_last_of_three_regions_is_a_witness_and_no_worker_
         ("--regions 2,2,1 --delays 80,150", "for each pair (1-2, 1-3, 2-3): 3, not 2"),
         ("--regions 2,2,1 --delays 80,150,nan", "0 to 1000 ms"),
         ("--regions 2,2,1 --nodes 5", "leave out --nodes"),
+        ("--regions 3,1,1", "the autopilot gives none a majority"),
         ("--delays 80", "give --regions too"),
         ("--faults region-lost", "there must be several regions"),
         ("--regions 3 --faults region-cut", "there must be several regions"),
