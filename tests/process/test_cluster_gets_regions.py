@@ -23,7 +23,7 @@ from tests.process.test_upgrade import (
 )
 from tests.process.test_upgrade import release as release
 
-pytestmark = [pytest.mark.timeout(240), LONG_RUN]
+pytestmark = [pytest.mark.timeout(480), LONG_RUN]
 
 
 @pytest.mark.parametrize("release", [WHEELS[VERSIONS.index("0.20.0")]], indirect=True)

@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from cli.commands.config import reference
+from cli.settings import variable_of
 from tests.pods import image
 from tests.unit.deploy.queries import DEPLOY
 from tests.unit.deploy.test_regions import SITES, built
@@ -26,7 +27,7 @@ from tests.unit.docs.permissions import routes
 API, CLUSTER = 7410, 7411
 NAMESPACE: Final = "thaiyyal"
 KUBERNETES: Final = "kubernetes-validate==1.37.0"  # schemas of every version since 1.25, 12 MB
-SETTINGS: Final = {f"THAIYYAL_{row.key.upper()}" for rows in reference().values() for row in rows}
+SETTINGS: Final = {variable_of(row.key) for rows in reference().values() for row in rows}
 UNIT: Final = DEPLOY / "systemd" / "thaiyyal-node.service"
 
 # What a ScaledObject and a TriggerAuthentication may have, as far as it is used here.
