@@ -66,6 +66,7 @@ class World:
         self.dead: set[str] = set()
         self.draining: set[str] = set()
         self.gaps: set[str] = set()  # who lacks history
+        self.awaits_value_since: dict[str, float] = {}
         self.full: set[str] = set()
         self.drained: set[str] = set()  # regions
         self.drill: str | None = None
@@ -126,6 +127,7 @@ class World:
                 region=self.region(name) if name in self.members else "",
                 is_witness=is_witness(name) and name in self.members,
                 is_full=name in self.full,
+                value_awaited_s=self.at - self.awaits_value_since.get(name, self.at),
                 is_excused=self.region(name) == self.drill,
             )
             for name in sorted(self.members | self.voters | self.learners)

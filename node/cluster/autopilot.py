@@ -112,6 +112,7 @@ class Seat:
     region: str = ""
     is_witness: bool = False
     is_full: bool = False  # its disk
+    value_awaited_s: float = 0.0  # for so long it has lacked a big value, though it counts as complete
     is_excused: bool = False  # a drill silences it: that time does not count against it
 
 

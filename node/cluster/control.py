@@ -214,6 +214,7 @@ class ClusterControl:
             storage_full=self.steering.is_full(),
             wall=self._coordinator.clock.wall(),
             has_keys=self._coordinator.has_keys,
+            value_awaited_s=self._coordinator.payloads_awaited_s() or msgspec.UNSET,
         )
 
     def _voters(self) -> Mapping[str, str]:

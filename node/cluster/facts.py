@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
@@ -38,6 +38,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     """Unix seconds on its own clock. 0.0: an older release, which tells none."""
     has_keys: bool = False
     """Its copy of the state has keys of marked data."""
+    value_awaited_s: float | UnsetType = UNSET
+    """Complete or not, it has lacked a big value for so long. Told only in a cluster of several regions."""
 
 
 class CallFace(Protocol):

@@ -127,6 +127,7 @@ class ClusterLens:
             region=site.region,
             is_witness=site.is_witness,
             is_full=facts is not None and facts.storage_full,
+            value_awaited_s=(facts.value_awaited_s or 0.0) if facts is not None else 0.0,
             is_excused=bool(site.region) and self._is_drilled(site.region),
         )
 

@@ -4,7 +4,8 @@
 
 The rules, beside 1, 5 and 6 of `autopilot.py`
  1. A way is begun when all of its newcomers are ready, so that its even numbers last a commit each. For newcomers
-    that are not ready in time it makes do with those that are.
+    that are not ready in time it makes do with those that are. A newcomer has every big value that was stored
+    before it had caught up: it may be all that its region has.
  2. A way that mends something is gone at once; one by which votes only stand better, after `home_after_s` in which
     all voters worked and no region was drained. So long the leader waits, too, before it returns home. A
     cluster that is being formed does both after `stable_s`.
@@ -234,10 +235,17 @@ class _Look:
         is_late = is_slow(seat, self._memory, self._at, self.settings) or self._is_refused(seat)
         return self._lives(seat) and not is_late
 
+    def _lacks_old_values(self, seat: Seat) -> bool:
+        """`settle_s`: it is ready a little before it has applied the last entries."""
+        since = self._memory.standings[seat.id].ready_since
+        if since is None or not seat.value_awaited_s:
+            return False
+        return self._at - seat.value_awaited_s <= since + self.settings.settle_s
+
     def _may_vote_now(self, seat: Seat) -> bool:
         """An even number is in the middle of a way, and as urgent as fewer than three voters."""
         standing = self._memory.standings[seat.id]
-        if seat.vote != "learner" or self._is_refused(seat):
+        if seat.vote != "learner" or self._is_refused(seat) or self._lacks_old_values(seat):
             return False
         if len(self._voters) % 2 == 0 and not standing.falls:
             return self._has_lasted(standing.ready_since, self.settings.first_stable_s)
@@ -316,13 +324,16 @@ class _Look:
                 return
         if not route.changes or not self._is_due:
             return
-        if not route.is_needed and not all(seat.history_complete for seat in self._voters):
+        if not route.is_needed and self._incomplete():
             return  # one that is to go may have what another still copies
         if route.changes[0] != Remove(self._leader.id):
             yield route.changes[0], ""
         else:
             staying = [seat for seat in heirs if Remove(seat.id) not in route.changes]
             yield from self._hand_over(staying, "this node is to give up its vote")
+
+    def _incomplete(self) -> list[Seat]:
+        return [seat for seat in self._voters if not seat.history_complete]
 
     def _hand_over(self, heirs: list[Seat], why: str) -> Iterator[_Wish]:
         """Not to one that is about to lose its vote: it would hand back."""
@@ -354,10 +365,16 @@ class _Look:
         texts = [seat_outlook(seat, self._memory, self._at, self.settings) for seat in self._voters]
         awaited = self._hoped.newcomers if self._is_due else []
         for seat in map(self._seats.__getitem__, self._to_learn):
-            if not self._may_vote_now(seat) and (seat.id in awaited or not self._is_hopeful(seat)):
+            if seat.id in awaited and self._lacks_old_values(seat):
+                texts.append(f"the learner {seat.id} copies big values")
+            elif not self._may_vote_now(seat) and (seat.id in awaited or not self._is_hopeful(seat)):
                 texts.append(seat_outlook(seat, self._memory, self._at, self.settings))
         if self._is_due and not any(texts) and self._hoped.changes:
-            texts.append("votes are about to move")
+            waited_for = [] if self._hoped.is_needed else self._incomplete()
+            texts += [
+                f"votes move when the voter {seat.id} has {'room on its disk' if seat.is_full else 'all of history'}"
+                for seat in waited_for
+            ] or ["votes are about to move"]
         if self._leader.region in self._regions.drained:
             texts.append(f"{called(self._leader.region)} is drained, and no voter elsewhere can lead yet")
         texts += [self.hindrance(), self._nodes_short()]

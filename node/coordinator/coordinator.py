@@ -124,6 +124,8 @@ class Coordinator:
         """The table of payloads has changed, with True: is another one; called on the loop, soon after."""
         self.payloads_complete: Callable[[], bool] = _nothing_missing
         """Has this node the chunks of every payload that is stored?"""
+        self.payloads_awaited_s: Callable[[], float] = float
+        """With several regions: for how long it has known of one that it lacks all the same."""
         self.segments_complete: Callable[[], bool] = _nothing_missing
         """And the segments of the audit log that no archive has, as far as it keeps them?"""
         self.on_traced_end: Callable[[Execution], None] | None = None

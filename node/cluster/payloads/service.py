@@ -174,6 +174,7 @@ class PayloadService:
         self._in_use: dict[bytes, int] = {}  # payloads that a task here reads
         self._backlog: dict[bytes, None] = {}  # missing since before this node could have had them
         self._recent: dict[bytes, float] = {}  # missing, stored lately: since when
+        self._unfollowed_since: float | None = None  # the table has news, with several regions
         self._closed = False
         self._news = asyncio.Event()
         self._wake = asyncio.Event()
@@ -192,6 +193,7 @@ class PayloadService:
         if coordinator is not None:
             coordinator.on_payloads = self._table_changed
             coordinator.payloads_complete = self.is_complete
+            coordinator.payloads_awaited_s = self.awaited_s
             calls.serve(wire.PIN, self._on_pin)
             calls.serve(wire.STORED, self._on_stored)
             calls.serve(wire.LOOK, self._on_look)
@@ -228,6 +230,13 @@ class PayloadService:
             return False
         horizon = self._loop.time() - self.settings.late_s
         return all(since > horizon for since in self._recent.values())
+
+    def awaited_s(self) -> float:
+        """With several regions: the age of the oldest that `is_complete` lets pass. To a replica that catches up by the
+        log all values are recent, however long ago they were stored."""
+        if self._asker.vicinity is None or not self._recent:
+            return 0.0
+        return self._loop.time() - min(self._recent.values())
 
     # ---- storing ----------------------------------------------------------------------------------------------
 
@@ -613,6 +622,8 @@ class PayloadService:
     def _table_changed(self, replaced: bool) -> None:
         if replaced:
             self._scan_wanted = True
+        if self._unfollowed_since is None and self._asker.vicinity is not None:
+            self._unfollowed_since = self._loop.time()
         self._news.set()
         self._wake.set()
 
@@ -652,11 +663,11 @@ class PayloadService:
                 name for name, row in table.rows.items() if row.stored and not self._has(row.chunks)
             )
         fresh, table.fresh = table.fresh, []
-        now = self._loop.time()
+        since, self._unfollowed_since = self._unfollowed_since or self._loop.time(), None
         for name in fresh:
             row = table.rows.get(name)
             if row is not None and row.stored and name not in self._backlog and not self._has(row.chunks):
-                self._recent.setdefault(name, now)
+                self._recent.setdefault(name, since)
         dropped, table.dropped = table.dropped, []
         for name, chunks in dropped:
             self._backlog.pop(name, None)

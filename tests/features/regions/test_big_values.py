@@ -57,6 +57,20 @@ async def test_during_a_replacement_a_value_waits_for_copies_that_outlast_it(tmp
         assert sum(method == wire.PUT and at[0] != "a" for _, at, method in rig.answered) >= 3
 
 
+async def test_a_replica_tells_of_a_value_that_it_lacks_while_it_still_counts_as_complete(
+    tmp_path: Path,
+) -> None:
+    async with spread(tmp_path, ("a1", "a2", "b1")) as rig:
+        far = rig["b1"].node.coordinator
+        rig.cut_region = "b"
+        await rig["a1"].node.payloads.keep(value(0.1), tenant="default")
+        await until(lambda: far.payloads_awaited_s() > 0)
+        assert far.payloads_complete()
+        rig.cut_region = ""
+        rig["b1"].node.payloads._wake.set()
+        await until(lambda: far.payloads_awaited_s() == 0)
+
+
 @pytest.mark.parametrize("layout", ["abw", "aabbw", "aabbww", "aaabbww", "aabbbww", "aaabb"])
 def test_when_the_waiting_ends_no_loss_of_a_region_takes_all_copies_whoever_leaves(layout: str) -> None:
     regions = {f"{region}{number}": region for number, region in enumerate(layout)}
