@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct
 
-from node.cluster.autopilot import ClusterNow, Memory, Seat, may_take_votes
+from node.cluster.autopilot import ClusterNow, Memory, Seat, majority, may_take_votes
 from node.cluster.placing import ELSEWHERE, Helper
 from node.cluster.survival import Vote, fatal_regions
 
@@ -59,6 +60,23 @@ def missing(now: ClusterNow, memory: Memory, *, regions: Collection[str], voters
         return []
     if voters == 1:
         return ["with --voters 1 no loss is survived: start the nodes that may vote without it"]
+    return [*_what_to_do(now, memory, regions), *_commits_alone(now)]
+
+
+def _commits_alone(now: ClusterNow) -> list[str]:
+    """Worse than a stop. It goes without saying where all nodes that may vote stand in one region."""
+    votes = Counter(seat.region for seat in now.seats if seat.vote == "voter")
+    if len({seat.region for seat in now.seats if seat.member}) < 2:
+        return []
+    return [
+        f"{called(region)} alone has a majority of the votes: what was acknowledged last may be nowhere else, and "
+        "is gone if that region never returns"
+        for region, count in votes.items()
+        if count >= majority(votes.total())
+    ]
+
+
+def _what_to_do(now: ClusterNow, memory: Memory, regions: Collection[str]) -> list[str]:
     texts = _nodes_missing([seat for seat in now.seats if may_take_votes(seat)], regions)
     silent = [
         f"{seat.id} ({called(seat.region)})"

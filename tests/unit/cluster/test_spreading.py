@@ -151,6 +151,23 @@ def test_a_region_that_was_away_for_long_gets_its_votes_back(region: str, spare:
     assert world.region(world.leader) == "a"
 
 
+def test_it_is_said_while_a_commit_may_be_in_one_region_only() -> None:
+    world = World(TWO_TWO_ONE)
+    world.dead |= {"a1", "a2"}
+    assert "alone has a majority" not in missing(world.run(5))
+    assert "b alone has a majority of the votes: what was acknowledged last" in missing(world.run(20))
+    assert "alone has a majority" not in missing(grown("a1 a2 a3"))
+
+
+def test_a_region_that_returns_votes_when_it_has_the_values_of_its_absence_and_not_only_the_last() -> None:
+    world = World(["b1", "b2", "cw"], ["a1", "a2"])
+    world.awaits_value_since["a1"] = 2.0
+    assert world.run(9).shape() == "b2 c1"
+    assert world.decision.next == "the learner a1 copies big values"
+    world.awaits_value_since["a1"] = 8.0
+    assert world.run(1).shape() == "a2 b2 c1"
+
+
 def test_while_the_witness_is_lost_commits_stay_in_two_regions() -> None:
     world = World(TWO_TWO_ONE, ["a3", "b3"])
     world.dead.add("cw")
@@ -217,6 +234,7 @@ def test_votes_move_to_a_region_that_is_clearly_nearer_after_a_quiet_time() -> N
     assert not [action for action in world.run(19).actions if isinstance(action, Promote | Learn)]
     world.gaps.add("a2")
     assert world.run(10).shape() == "a2 c1 d2"
+    assert world.decision.next == "votes move when the voter a2 has all of history"
     world.gaps.clear()
     assert world.run(1).shape() == "a2 b2 c1"
 
