@@ -22,7 +22,7 @@ BUSY_HOURS: Final = 2
 MARGIN: Final = 1.5
 """So many times the work of home make another region home."""
 STARTS_MIN: Final = 100
-"""Fewer, in all regions together, say nothing: slots decide."""
+"""Fewer in a day, in all regions together, say nothing. Where there never were more, slots decide."""
 
 
 class Named(NamedTuple):
@@ -63,12 +63,14 @@ class Work:
     def __init__(self) -> None:
         self._hours: deque[_Hour] = deque(maxlen=HOURS)
         self._began: tuple[float, Counter[str]] | None = None  # of this hour: when, and the totals then
+        self._is_busy = False  # on any day so far: then a quiet one, such as a Sunday, says nothing
 
     def note(self, at: float, starts_total: Counter[str], slots: Mapping[str, int]) -> None:
         """`starts_total`: that have arrived in each region, since whenever."""
         if self._began is None or at - self._began[0] >= HOUR_S:
             if self._began is not None:
                 self._hours.append(_Hour(starts_total - self._began[1], slots))
+                self._is_busy |= sum(hour.starts.total() for hour in self._hours) >= STARTS_MIN
             self._began = at, starts_total
 
     def skip(self) -> None:
@@ -80,7 +82,7 @@ class Work:
         hours = self._hours
         if len(hours) < HOURS:
             return ""
-        if sum(hour.starts.total() for hour in hours) >= STARTS_MIN:
+        if self._is_busy:
             work = {
                 name: sum(sorted(hour.starts[name] for hour in hours)[:-BUSY_HOURS]) for name in able - {home}
             }

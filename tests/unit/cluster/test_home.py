@@ -40,6 +40,10 @@ def test_slots_count_only_where_hardly_anything_is_started() -> None:
     assert first_home(ABLE, Counter(), {"eu": 10, "us": 8}, "us") == "us"
 
 
+def test_a_quiet_weekend_does_not_move_home_to_the_slots() -> None:
+    assert after(72, lambda hour: {"eu": 50 * (hour < 24)}, {"eu": 4, "us": 16}) == ""
+
+
 def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -> None:
     named = named_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], able=ABLE, chosen="eu")
     assert named.region == "us"
