@@ -72,6 +72,9 @@ class Hush:
         return self.world.net.links[self.id].peers_up()
 
     async def tell(self, id: str, word: bytes) -> bytes:
+        if id in self.world.hanging:
+            self.world.hanging.remove(id)
+            await asyncio.Event().wait()
         await asyncio.sleep(0 if id == self.id else WAY_S)
         if {id, self.id} & self.world.dead or id in self.world.hard_of_hearing:
             raise Unavailable("no answer")
@@ -87,6 +90,7 @@ class World(Cluster):
         self.election_s = 2.5
         self.dead: set[str] = set()
         self.hard_of_hearing: set[str] = set()  # no word of a drill reaches them
+        self.hanging: list[str] = []  # one word to each of these never arrives, and nobody says so
         self.hushes = {id: Hush(self, id) for id in SITES}
         self.listeners: dict[str, Listener] = {}
         self.sends = ""  # what the leader has sent itself

@@ -169,6 +169,15 @@ async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_pa
 
 
 @virtual
+async def test_two_words_that_hang_on_their_way_do_not_end_it(tmp_path):
+    async with world_of(tmp_path) as world:
+        await world.drill("us", 20)
+        await world.when(lambda: world.row.tasks_repeated is not None)
+        world.hanging = ["us1", "us1"]
+        assert ((await world.report()).outcome, world.hanging) == ("completed", [])
+
+
+@virtual
 async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_error(tmp_path):
     async with world_of(tmp_path) as world, world.paying():
         await world.drill("eu", 600)

@@ -25,7 +25,6 @@ from node.features.regions.drills.words import (
     ELECTION_PATIENCE_S,
     PATIENCE_S,
     WORD_EVERY_S,
-    Heard,
     Kind,
     Word,
 )
@@ -136,7 +135,7 @@ class _Office:
         self._region = drill.region
         self._is_inside = node.site.region == drill.region
         self.led_since = led_since
-        self.telling = Telling(node.silence.tell, self._answered)
+        self.telling = Telling(node.silence.tell)
         self._time = asyncio.get_running_loop().time
         self._confirmed_at = -math.inf  # a majority has followed this node since then
         self._unheard_since: dict[str, float] = {}
@@ -152,10 +151,6 @@ class _Office:
         """The members of the region, and whether each is up."""
         members = self._leader.state.membership.members.values()
         return {member.id: member.up for member in members_in(members, self._region)}
-
-    def _answered(self, id: str, heard: Heard) -> None:
-        if heard.is_silent and id not in self._tasks:
-            self._tasks[id] = looking.count_open(self._leader, heard.tasks) + max(heard.more_tasks, 0)
 
     async def next_step(self, drill: Drill) -> Next:
         """Raises ThaiyyalError."""
@@ -173,6 +168,9 @@ class _Office:
         there, now = self._there(), leader.cluster_clock.now()
         is_of_phase = self.telling.kind == _WORDS[drill.phase]
         answers = self.telling.answers if is_of_phase else {}
+        for id, heard in answers.items():
+            if heard.is_silent and id not in self._tasks:
+                self._tasks[id] = looking.count_open(leader, heard.tasks) + max(heard.more_tasks, 0)
         self._unheard_since = {
             id: self._unheard_since.get(id, now) for id, is_up in there.items() if is_up and id not in answers
         }

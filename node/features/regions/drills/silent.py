@@ -50,11 +50,11 @@ class Listener:
         if word.kind == "be_silent" and not quiet.is_silent and word.term < self._term():
             raise ValueError("it is of an earlier leader")  # the later one may be this node, with writes out
         quiet.hear(word, self._clock())
+        self._look()  # its end is timed before it begins, whatever becomes of that
         if quiet.is_silent and not self._silence.reason:
             self._tasks = self._silence.begin(word.inside, f"is silent for a drill of {self._region}")
             fields = {"event": "drill.silent", "region": self._region, "for_s": round(word.left_s)}
             log.warning("this node falls silent for a drill of its region", extra=fields)
-        self._look()
         tasks = self._tasks if word.wants_tasks else []
         heard = Heard(
             quiet.is_silent,

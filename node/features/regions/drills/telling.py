@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
@@ -12,22 +13,21 @@ from msgspec.structs import replace
 from node.errors import Unavailable
 from node.features.regions.drills.words import WORD_EVERY_S, Heard, Kind, Word
 
+log = logging.getLogger(__name__)
+
 ANSWER_S: Final = 2.5
-"""With a new connection to a far region; less than a silent node's patience, so that there is a second try."""
+"""With a new connection to a far region."""
 
 _decode: Final = msgspec.msgpack.Decoder(Heard).decode
 
 
 class Telling:
-    """For one drill under one leader. No node waits for another, and each has one word under way at most."""
+    """For one drill under one leader. No node waits for another."""
 
-    def __init__(
-        self, tell: Callable[[str, bytes], Awaitable[bytes]], on_answer: Callable[[str, Heard], None]
-    ) -> None:
+    def __init__(self, tell: Callable[[str, bytes], Awaitable[bytes]]) -> None:
         self._tell = tell
-        self._on_answer = on_answer
         self._time = asyncio.get_running_loop().time
-        self._under_way: dict[str, asyncio.Task[None]] = {}
+        self._under_way: dict[asyncio.Task[None], str] = {}
         self._told_at: dict[str, float] = {}
         self.kind: Kind | None = None
         """Of the last word."""
@@ -41,7 +41,9 @@ class Telling:
         if kind == "get_ready":  # once: a word that is cut short would cost its connection
             nodes = [id for id in nodes if id not in self.answers]
         before = self._time() - WORD_EVERY_S
-        return [id for id in nodes if id not in self._under_way and self._told_at.get(id, before) <= before]
+        # Behind one that hangs, the next word to go on would come when the node's patience is over.
+        busy = set() if kind == "be_silent" else set(self._under_way.values())
+        return [id for id in nodes if id not in busy and self._told_at.get(id, before) <= before]
 
     def say(self, word: Word, nodes: Collection[str], *, have_told_tasks: Collection[str] = ()) -> None:
         """To those that are due."""
@@ -55,26 +57,26 @@ class Telling:
         for id in due:
             self._told_at[id] = self._time()
             work = self._say(id, shorter if id in have_told_tasks else said)
-            self._under_way[id] = asyncio.create_task(work, name=f"drill {id}")
+            task = asyncio.create_task(work, name=f"drill {id}")
+            self._under_way[task] = id
+            task.add_done_callback(self._under_way.pop)
 
     async def _say(self, id: str, said: bytes) -> None:
         try:
             async with asyncio.timeout(ANSWER_S):
-                heard = _decode(await self._tell(id, said))
-        except (TimeoutError, Unavailable, ValueError, msgspec.MsgspecError, RecursionError):
-            self.answers.pop(id, None)
-        else:
-            self.answers[id] = heard
-            self._on_answer(id, heard)
-        del self._under_way[id]
+                self.answers[id] = _decode(await self._tell(id, said))
+        except (TimeoutError, Unavailable, ValueError, msgspec.MsgspecError, RecursionError) as error:
+            if self.answers.pop(id, None) is not None:
+                why = str(error) or f"no answer within {ANSWER_S:g} s"
+                fields = {"event": "drill.unheard", "peer": id, "error": why}
+                log.info("a node has not taken the word of a drill", extra=fields)
 
     async def finish(self) -> None:
         """Until the words under way are answered, or given up."""
         if self._under_way:
-            await asyncio.wait(list(self._under_way.values()))
+            await asyncio.wait(list(self._under_way))
 
     def cancel(self) -> None:
         """Those under way."""
-        under_way, self._under_way = self._under_way, {}
-        for task in under_way.values():
+        for task in self._under_way:
             task.cancel()

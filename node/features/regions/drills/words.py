@@ -18,7 +18,7 @@ from node.worker.messages import TaskKey
 
 WORD_EVERY_S: Final = 1.0
 PATIENCE_S: Final = 4.0
-"""For the next word: three may be lost."""
+"""For the next word: two may be lost."""
 ELECTION_PATIENCE_S: Final = 10.0
 """For the first word of the next leader, when the one that says this falls silent itself."""
 tasks_told_max: Final = 4096
