@@ -488,7 +488,7 @@ def _waiting(facts: Facts) -> Finding:
             + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
             for reason in unfit
         ]
-        return Finding(
+        found = Finding(
             "queues",
             "warn",
             f"nobody can take {'; '.join(texts)}",
@@ -499,6 +499,7 @@ def _waiting(facts: Facts) -> Finding:
             + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
             + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),
         )
+        return region_health.in_drill(found, facts.regions, [each.get("region") for each in unfit])
     return Finding("queues", "ok", "every waiting task has a node that can take it")
 
 

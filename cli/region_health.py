@@ -45,6 +45,17 @@ def is_only_the_drill(view: Regions | None) -> bool:
     return all(each.voters_up == each.voters for each in view.regions if each.name != view.drill.region)
 
 
+def in_drill(waiting: Finding, view: Regions | None, required: Sequence[object]) -> Finding:
+    """A finding of tasks that nobody can take, as it reads while a drill runs. `required`: the region of each kind."""
+    if view is None or (drill := view.drill) is None:
+        return waiting
+    advice = f"What it holds back runs after its end; sooner by `{drill_command(drill, '--end')}`."
+    if any(region != drill.region for region in required):
+        advice += f" For what waits then: {waiting.what_to_do}"
+    text = f"{waiting.text} while the drill of {name_text(drill.region)} runs"
+    return Finding(waiting.check, waiting.verdict, text, advice)
+
+
 def findings(view: Regions | None, members: Sequence[Member], now: datetime) -> list[Finding]:
     """The verdict, and of the rest what is other than usual."""
     if view is None or not view.regions:

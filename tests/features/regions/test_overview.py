@@ -136,7 +136,7 @@ async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -
 
 
 async def told(
-    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook = WELL
+    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook = WELL, **status: Any
 ) -> dict[str, Any]:
     """The warnings about regions, voters and nodes."""
     members = [
@@ -150,7 +150,10 @@ async def told(
     live = sum(bool(each.votes and each.is_up) for each in stands)
     cluster = Cluster("c", seen.leader_id, 1, 5, live, 5, live - 3, 9, 9, 1, 1, 0, 0, 0, 0, 8, "")
     facts = Facts(
-        status={"ready": True}, cluster=cluster, members=members, now=datetime.fromtimestamp(NOW, UTC)
+        status={"ready": True, **status},
+        cluster=cluster,
+        members=members,
+        now=datetime.fromtimestamp(NOW, UTC),
     )
     findings = examine(replace(facts, regions=await view(stands, seen, outlook)))
     return {each.check: each for each in findings if each.verdict in ("warn", "fail")}
@@ -175,6 +178,16 @@ async def test_doctor_tells_a_drill_as_one_unless_another_voter_is_down_too() ->
     assert found.keys() == {"drill"}
     assert "regions drill us-east --end" in found["drill"].what_to_do
     assert {"regions", "lost region"} <= (await told(down("us-east", "ap-south"), seen, WITHOUT_US)).keys()
+
+
+@pytest.mark.parametrize(("region", "advises_a_node"), [("us-east", False), ("mars", True)])
+async def test_doctor_names_the_drill_for_which_tasks_wait(region: str, advises_a_node: bool) -> None:
+    engine = {"waiting_reasons": [{"waiting": 3, "workers_fitting": 0, "region": region}]}
+    seen = changed(SEEN, drills=[drill("silent")])
+    found = (await told(down("us-east"), seen, WITHOUT_US, engine=engine))["queues"]
+    assert found.text.endswith(f"in region {region} while the drill of us-east runs")
+    assert "regions drill us-east --end" in found.what_to_do
+    assert ("Start a node" in found.what_to_do) == advises_a_node
 
 
 async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
