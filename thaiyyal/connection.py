@@ -121,10 +121,10 @@ class Connection:
         """Close all connections."""
         if self._looking is not None and self._looking.cancel():
             await asyncio.wait({self._looking})
-        await self._lookout.close()
         if self._session is not None:
             await self._session.close()
             self._session = None
+        await self._lookout.close()
 
     async def call(
         self,
