@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from lab.nodes import Node
+from lab.nodes import CLUSTER_PORT, Node
 
 FILES_MORE_MAX: Final = 24  # a leader has more links, and SQLite opens readers as it needs them
 TASKS_MORE_MAX: Final = 12
 MEMORY_MAX: Final = 320 << 20  # a new node has 80 MiB; whatever it has seen, it stays below this
+SERVING: Final = ("RequestHandler.start", "RequestHandler._handle_request")
 CALM_S: Final = 15.0
 ANSWER_S: Final = 5.0
 
@@ -40,7 +41,15 @@ def look(node: Node) -> Health:
     while not node.tasks_path.exists() and time.monotonic() < until:
         time.sleep(0.01)
     tasks = Counter(json.loads(node.tasks_path.read_text()))
+    # Which of two nodes has dialled is chance, and who was dialled has these for it. Open files count connections.
+    tasks -= Counter(dict.fromkeys(SERVING, _dialled(process)))
     return Health(len(list((process / "fd").iterdir())), pages * 4096, tasks)
+
+
+def _dialled(process: Path) -> int:
+    """Connections that are established at its cluster port."""
+    rows = [line.split() for line in (process / "net" / "tcp").read_text().splitlines()[1:]]
+    return sum(row[1].endswith(f":{CLUSTER_PORT:04X}") and row[3] == "01" for row in rows)
 
 
 def kept(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
