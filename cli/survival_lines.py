@@ -26,7 +26,8 @@ def cost_of_going(members: Sequence[Member], going: Member) -> str:
             )
         )
 
-    worse = " or ".join(map(name_text, sorted(fatal(going.id) - fatal(""))))
+    names = sorted(fatal(going.id) - fatal(""))
+    worse = " or ".join(name_text(name) if name else "the unnamed region" for name in names)
     return (
         f"Until its vote is placed anew, the cluster does not survive the loss of {worse}. " if worse else ""
     )

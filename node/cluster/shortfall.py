@@ -25,8 +25,8 @@ class Outlook(Struct, frozen=True, kw_only=True):
 
 
 def called(region: str) -> str:
-    """As people read it."""
-    return region or "no region"
+    """In a sentence, which "no region" would turn into its opposite."""
+    return region or "the unnamed region"
 
 
 def listed(regions: Iterable[str], word: str = "or") -> str:

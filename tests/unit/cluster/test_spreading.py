@@ -157,6 +157,7 @@ def test_it_is_said_while_a_commit_may_be_in_one_region_only() -> None:
     assert "alone has a majority" not in missing(world.run(5))
     assert "b alone has a majority of the votes: what was acknowledged last" in missing(world.run(20))
     assert "alone has a majority" not in missing(grown("a1 a2 a3"))
+    assert "the unnamed region alone has a majority" in missing(World(["_1", "_2", "a3"]).run(1))
 
 
 def test_a_region_that_returns_votes_when_it_has_the_values_of_its_absence_and_not_only_the_last() -> None:
