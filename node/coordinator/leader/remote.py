@@ -736,12 +736,24 @@ class RemoteWorkers:
             event.set()
 
     async def expel(self, node_id: str) -> None:
-        """Before a member is removed: all that it has is committed as lost, and it as down. Needs the leader."""
+        """Before a member is removed: all that it has is committed as lost, and it as down. Needs the leader.
+
+        The longer lease of a silent one is waited out first: gossip holds a node dead before that has ended."""
+        if self._longer_s and self.status_of(node_id) not in ("up", "joining"):
+            while self._term and self._may_write(node_id):  # noqa: ASYNC110 - leases are looked at by ticks
+                await asyncio.sleep(self._settings.tick_s)
         remote = self._remotes.get(node_id)
         if remote is not None:
             self._lose(remote, "the node is being removed from the cluster")
         while node_id in self._losing:
             await self._losing[node_id].wait()
+
+    def _may_write(self, node_id: str) -> bool:
+        """Has it a write, or has it neither reported to this leader nor been given up?"""
+        if node_id in self._remotes:
+            return self._leader.has_writes(node_id)
+        member = self._leader.membership.members.get(node_id)
+        return member is not None and member.up
 
     # ---- nodes that leave (departures.py) ---------------------------------------------------------------------
 

@@ -127,3 +127,17 @@ async def test_no_lease_is_longer_before_all_can_wait_for_it_nor_long_after_the_
         await cluster.coordinator.remove_member("w1")
         assert longer_leases(members, REGIONS_LEVEL, now + 60) == (set(), LONGER_S)
         assert longer_leases(members, REGIONS_LEVEL, now + REMEMBERED_S + 1) == (set(), 0)
+
+
+@pytest.mark.parametrize("leader", ["v1", "v2"])
+@virtual
+async def test_a_silent_member_is_removed_only_after_it_has_stopped_its_writes(tmp_path, leader):
+    async with spread(tmp_path) as cluster:
+        await writing(cluster)
+        silence(cluster, "w2")
+        if leader == "v2":
+            cluster.elect("v2")
+        await asyncio.sleep(3)  # gossip may hold it dead by now
+        async with asyncio.timeout(2.5):
+            await cluster.remote.expel("w2")
+        assert cluster.workers["w2"].agent.writes_stopped_total == 1
