@@ -59,8 +59,8 @@ class Settings:
     far_proposals_max: int = 32
     """Batches under way at once, where each commit goes to another region: half of them are spread over the way, so
     that none waits for a commit before its own."""
-    far_bytes_max: int = 16 * MIB
-    """Of these batches together: half of what the log takes before it is committed."""
+    far_bytes_max: int = 8 * MIB
+    """Of these batches together: what the log sends unanswered, and takes at once beside the parts of a big batch."""
     far_gap_s: float = 0.002
     """The least time between two of these: closer ones would cost more than they gain."""
     parts_max: int = 8

@@ -59,6 +59,9 @@ class Waiting(Protocol):
 class Inbox(Protocol):
     """What admission needs of the leader: what waits to be logged."""
 
+    far_requests: int
+    """Those of a whole round trip to another region: proposed, and not applied yet."""
+
     @property
     def inbox_commands(self) -> int:
         """How many commands."""
@@ -84,7 +87,7 @@ class Admission:
         """Why no start of this tenant can be taken now. `unwritten`: ended executions that history.db has not."""
         settings, inbox, waiting = self._settings, self._inbox, self._waiting
         commands = inbox.inbox_commands
-        live = len(state.executions) + commands
+        live = len(state.executions) + commands + inbox.far_requests
         if live >= settings.executions_live_max:
             return self._refuse(
                 "executions_live_max", f"{live} executions are live", settings.executions_live_max

@@ -143,7 +143,9 @@ class Proposing:
         self._commit_s = 0.0  # what disk and network take: near the least of the last commits
         self.way_s = 0.0
         """Of a commit, to another region and back; 0.0: a majority is here."""
-        self._far_bytes: dict[int, int] = {}  # of the batches under way, by token
+        self._far: dict[int, tuple[int, int]] = {}  # token -> (bytes, requests) of a batch on that way
+        self.far_requests = 0
+        """Commands on that way for which somebody waits: neither the inbox nor the state shows them."""
         self._gap_ends_at = 0.0
         self._waits_for_gap = False
         self.relief_s: Callable[[], float | None] = _nobody_else
@@ -274,8 +276,8 @@ class Proposing:
         elif self._inbox and not self._waits_for_gap:
             self._waits_for_gap = True
             self._later(self._gap_ends_at - now, self._end_gap)
-        self._far_bytes = {token: size for token, size in self._far_bytes.items() if token in self._sent}
-        fitting = (settings.far_bytes_max - sum(self._far_bytes.values())) // settings.entry_bytes_max
+        room_bytes = settings.far_bytes_max - sum([size for size, _ in self._far.values()])
+        fitting = room_bytes // settings.entry_bytes_max
         return min(under_way + min(more, fitting), settings.far_proposals_max)
 
     def _end_gap(self) -> None:
@@ -312,7 +314,9 @@ class Proposing:
             if self._timed[0] not in self._sent:
                 self._timed = (token, self._loop.time())
             if self.way_s:
-                self._far_bytes[token] = len(data)
+                requests = sum([item.waiter is not None for item in items])
+                self._far[token] = (len(data), requests)
+                self.far_requests += requests
             self._send(token, data)
         else:
             self._parts.append(
@@ -399,6 +403,8 @@ class Proposing:
         items = self._sent.pop(token, None)
         if items is None:
             return
+        if token in self._far:
+            self.far_requests -= self._far.pop(token)[1]
         self._end_of_parts(token)
         refusal = node_error(error)
         if isinstance(refusal, StorageFull):
@@ -459,6 +465,8 @@ class Proposing:
         if token == self._timed[0]:
             slower_s = self._loop.time() - self._timed[1] - self._commit_s
             self._commit_s += slower_s if slower_s < 0 else slower_s * _SLOWER_SHARE
+        if token in self._far:
+            self.far_requests -= self._far.pop(token)[1]
         return self._sent.pop(token, None)
 
     def answer(self, token: int, items: list[Item], answers: list[Answer]) -> None:

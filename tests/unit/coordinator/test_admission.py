@@ -21,6 +21,7 @@ class Figures:
     def __init__(self, *, commands: int = 0, size: int = 0, waiting: int = 0, running: int = 0) -> None:
         self.inbox_commands = commands
         self.inbox_bytes = size
+        self.far_requests = 0
         self.running = running
         self.waiting = waiting
 

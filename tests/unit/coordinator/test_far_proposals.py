@@ -6,10 +6,14 @@ import asyncio
 import random
 from types import SimpleNamespace
 
+from node.coordinator.leader.admission import Admission
 from node.coordinator.leader.proposals import Proposing
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
+from node.coordinator.state.state import State
+from raft.settings import Settings as LogSettings
 from tests.unit.coordinator.dispatch_rig import virtual
+from tests.unit.coordinator.test_admission import Figures
 
 WAY_S = 0.08
 
@@ -90,9 +94,31 @@ async def test_no_more_bytes_are_under_way_than_the_log_takes_and_the_rest_follo
     log = FarLog(WAY_S)
     for _ in range(50):
         log.submit(800_000)
-    await asyncio.sleep(4.5 * WAY_S)
+    await asyncio.sleep(7.5 * WAY_S)
     assert len(log.took_s) == 50
-    assert 12e6 < log.bytes_peak <= Settings().far_bytes_max
+    beside_parts = LogSettings().proposals_bytes_max - Settings().parts_max * Settings().entry_bytes_max
+    assert 7e6 < log.bytes_peak <= Settings().far_bytes_max < beside_parts
+
+
+@virtual
+async def test_starts_on_their_way_count_as_live():
+    log = FarLog(WAY_S)
+    admission = Admission(Settings(executions_live_max=5), log.proposing, Figures())
+    for _ in range(10):
+        if admission.start(State(), "default", 0) is None:
+            log.submit()
+        await asyncio.sleep(WAY_S / 12)
+    assert admission.refused == {"executions_live_max": 5}
+    await asyncio.sleep(WAY_S)
+    assert admission.start(State(), "default", 0) is None
+
+
+@virtual
+async def test_nothing_is_kept_of_batches_to_a_region_next_door():
+    log = FarLog(0.002)
+    await crowd(log, 5)
+    await asyncio.sleep(1)
+    assert (len(log.took_s), log.proposing._far) == (5, {})
 
 
 @virtual
