@@ -36,7 +36,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks import regions_measures as measures
-from benchmarks.load_client import Load, WrongAnswer, post
+from benchmarks.load_client import WrongAnswer, post
 from benchmarks.raft import install_etcd
 from benchmarks.regions_etcd import SETTLE_S, etcd
 from benchmarks.regions_measures import System
@@ -101,7 +101,7 @@ class Ours:
         """(Median from the start to the result, executions a second.)"""
         self._rig.nodes.at(LEADER).ask("POST", "/v1/workflows", json.loads(registration(workload)))
         request = self.request("/v1/executions", start_body(workload, wait_s=30))
-        load = Load(request, statuses=(200,), must_hold=workload.holds)
+        load = measures.PatientLoad(request, statuses=(200,), must_hold=workload.holds)
         address = self._rig.network.address(LEADER)
         took_s = asyncio.run(load.run(address, self.port, in_flight=in_flight, seconds=seconds))
         return statistics.median(load.latencies), len(load.latencies) / took_s

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Final, Protocol
 
-from benchmarks.load_client import Load, ask
+from benchmarks.load_client import Connection, Load, ask
 
 WRITE_EVERY_S: Final = 0.02
 """While a region is lost. Each write is a request of its own, so no timeout of a client is in the pause."""
@@ -30,6 +30,20 @@ class System(Protocol):
     def lead_from(self, host: int) -> None:
         """Returns when all five follow this one, and have its entries."""
         ...
+
+
+class PatientLoad(Load):
+    """Who is told that too many wait comes back a second later, as the answer says; that answer does not count."""
+
+    def _on_answer(self, connection: Connection, status: int, body: bytes) -> None:
+        if status == 429:
+            asyncio.get_running_loop().call_later(1.0, self._again, connection)
+        else:
+            super()._on_answer(connection, status, body)
+
+    def _again(self, connection: Connection) -> None:
+        if not connection.lost.done():
+            connection.send(self._request)
 
 
 async def writes(system: System, address: str, *, in_flight: int, seconds: float) -> tuple[float, float]:
