@@ -90,6 +90,7 @@ class World(Cluster):
         self.election_s = 2.5
         self.dead: set[str] = set()
         self.hard_of_hearing: set[str] = set()  # no word of a drill reaches them
+        self.behind: set[str] = set()  # voters that do not keep up with the log
         self.hanging: list[str] = []  # one word to each of these never arrives, and nobody says so
         self.hushes = {id: Hush(self, id) for id in SITES}
         self.listeners: dict[str, Listener] = {}
@@ -178,8 +179,9 @@ class World(Cluster):
 
     def around(self, id: str) -> Any:
         def standings() -> Any:
+            working = {voter for voter in VOTERS - self.behind if self.reaches(id, voter)}
             return SimpleNamespace(
-                standings={voter: SimpleNamespace(working=self.reaches(id, voter)) for voter in VOTERS}
+                standings={each: SimpleNamespace(working=each in working) for each in VOTERS}
             )
 
         async def members() -> list[Any]:
@@ -189,7 +191,7 @@ class World(Cluster):
             ]
 
         async def transfer_leadership(to: str) -> None:
-            if not self.has_majority(to):
+            if not self.has_majority(to) or to in self.behind:
                 raise Conflict("it does not answer")
             self.elect(to)
 

@@ -127,7 +127,20 @@ async def test_a_leader_that_comes_after_its_time_does_not_call_a_broken_silence
         world.depose()
         await asyncio.sleep(12)
         world.elect("eu1")
-        assert (await world.report()).outcome == "ended_early"
+        drill = await world.report()
+        assert drill.outcome == "ended_early"
+        assert drill.reason == "the leader lost its majority, and told us1, us2 to speak again"
+
+
+@virtual
+async def test_no_write_is_held_for_a_leader_from_before_that_has_not_caught_up(tmp_path):
+    async with world_of(tmp_path) as world:
+        await world.drill("eu")
+        await world.when(lambda: world.row.took_over)
+        world.behind = {"eu1"}
+        drill = await world.report()
+        assert drill.held_at < drill.silent_at
+        assert drill.not_as_before == (f"{world.leader} leads in place of eu1",)
 
 
 @virtual

@@ -199,7 +199,9 @@ class _Office:
             and heir.up
             and not heir.draining
             and site_of(heir.labels).region not in leader.state.regions.drained,
-            is_heir_linked=all(each.id in linked for each in leader.members() if each.up),
+            is_heir_ready=drill.phase == "returning"
+            and drill.leader_before in _working(node)
+            and all(each.id in linked for each in leader.members() if each.up),
         )
 
     def _own_effect(self) -> str:

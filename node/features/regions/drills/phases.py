@@ -60,7 +60,7 @@ class Seen:
     have_all_told: bool = False
     away: tuple[str, ...] = ()  # of those that were up there
     may_lead_again: bool = False  # the leader from before is up, and may
-    is_heir_linked: bool = False  # and has its links to all workers
+    is_heir_ready: bool = False  # and keeps up with the log, and has its links to all workers
 
 
 class Next(NamedTuple):
@@ -116,11 +116,14 @@ def _keep_silent(drill: Drill, seen: Seen) -> Next:
     if is_heir and drill.pause_s is None and not seen.is_inside:
         return Next(propose=_pause(drill, seen))
     unheard = sorted(id for id, for_s in seen.unheard.items() if for_s > UNHEARD_S)
-    alone = sorted(id for id, why in seen.spoke.items() if why != "time")
+    told = sorted(id for id, why in seen.spoke.items() if why == "told")
+    alone = sorted(id for id, why in seen.spoke.items() if why == "no_word")
     # A new leader asks before it believes that the silence has lasted.
     has_asked = seen.have_all_told or seen.now - seen.led_since >= COUNTED_AFTER_S
     if seen.faltering:
         early = seen.faltering
+    elif told:
+        early = f"the leader lost its majority, and told {names(told)} to speak again"
     elif alone:
         early = f"no leader with a majority told {names(alone)} to go on, so the region spoke again"
     elif seen.is_inside and is_heir:
@@ -163,9 +166,9 @@ def _bring_back(drill: Drill, seen: Seen) -> Next:
     awaited = f"{names(seen.away)} to be up again" if seen.away else ""
     if seen.leader != drill.leader_before and seen.may_lead_again and drill.held_at < drill.returned_at:
         is_late = seen.now - drill.returned_at > return_s_max
-        if seen.is_heir_linked and (is_late or not awaited):
+        if seen.is_heir_ready and (is_late or not awaited):
             return Next("speak", HoldWrites(drill.number, "ending"))
-        awaited = awaited or f"the links of {drill.leader_before}"
+        awaited = awaited or f"{drill.leader_before} to have the log and its links"
     is_new = seen.now - min(seen.led_since, drill.held_at + hold_s_max) < LOOKS_AROUND_S
     if awaited and (is_new or seen.now - drill.returned_at <= return_s_max):
         return Next("speak", waits_for=awaited)
