@@ -195,19 +195,21 @@ def examine(facts: Facts) -> list[Finding]:
     found = [_ready(facts)]
     if facts.regions is not None and facts.regions.silent:  # all else would be told as a failure
         return found + region_health.findings(facts.regions, (), facts.now)
+    caution = region_health.caution(facts.members, str(facts.status.get("region") or ""))
     if facts.cluster is None:
         found.append(
             Finding(
                 "cluster",
                 "fail",
                 facts.cluster_error or "nothing is known",
-                "Start the missing voters; a majority of them has to reach each other. When they are gone for good: "
-                "`thaiyyal-node recover --single` on the node with the newest data (docs/features/backup.md).",
+                f"{caution}Start the missing voters; a majority of them has to reach each other. When they are gone "
+                "for good: `thaiyyal-node recover --single` on the node with the newest data "
+                "(docs/features/backup.md).",
             )
         )
     else:
         is_drilled = region_health.is_only_the_drill(facts.regions)
-        found += [_leader(facts.cluster), _voters(facts.cluster, is_drilled=is_drilled)]
+        found += [_leader(facts.cluster, caution), _voters(facts.cluster, is_drilled=is_drilled)]
         found += [*region_health.findings(facts.regions, facts.members, facts.now), _stuck(facts.cluster)]
         found += [_trust(facts.cluster)] if facts.cluster.trust else []
     found += [
@@ -255,15 +257,15 @@ def _unknown(check: str) -> Finding:
     return Finding(check, "unknown", "not known: only a leader can tell, and nobody leads")
 
 
-def _leader(cluster: Cluster) -> Finding:
+def _leader(cluster: Cluster, caution: str) -> Finding:
     if cluster.leader_id is None:
         seen = f"{cluster.answered_by or 'the node'} sees {cluster.voters_live} of {cluster.voters} voters"
         return Finding(
             "leader",
             "fail",
             f"nobody leads; {seen}",
-            "Start the missing voters, and look whether they reach each other on their cluster ports (TCP and UDP). "
-            "When they are gone for good: `thaiyyal-node recover --single` on the node with the newest data "
+            f"{caution}Start the missing voters, and look whether they reach each other on their cluster ports (TCP "
+            "and UDP). When they are gone for good: `thaiyyal-node recover --single` on the node with the newest data "
             "(docs/features/backup.md).",
         )
     return Finding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")

@@ -16,6 +16,7 @@ from cli.region_lines import (
     undrain_command,
     verdict_line,
 )
+from node.sites import MAY_BE_CUT_OFF
 from thaiyyal.client import ApiError, Client
 from thaiyyal.cluster import Member
 from thaiyyal.regions import Region, Regions
@@ -36,6 +37,12 @@ async def gather(client: Client, members: Sequence[Member]) -> Regions | None:
 def away(view: Regions | None) -> list[str]:
     """Regions that are told of as a whole, so that their nodes need not be."""
     return [] if view is None else [each.name for each in view.regions if each.status in ("down", "silent")]
+
+
+def caution(members: Sequence[Member], here: str) -> str:
+    """Said before a recovery is named. `here`: the region of the node that was asked, if it knows no members."""
+    is_spread = len({member.region for member in members}) > 1 if members else bool(here)
+    return f"{MAY_BE_CUT_OFF} " if is_spread else ""
 
 
 def is_only_the_drill(view: Regions | None) -> bool:
@@ -65,7 +72,10 @@ def findings(view: Regions | None, members: Sequence[Member], now: datetime) -> 
     found += _without_region(members) + _home(view)
     found += [_drain(region, now) for region in view.regions if region.drain is not None]
     if view.drill is not None:
-        advice = f"It ends by itself; sooner by `{drill_command(view.drill, '--end')}`."
+        sooner = (
+            f"; sooner by `{drill_command(view.drill, '--end')}`" if view.drill.phase != "returning" else ""
+        )
+        advice = f"It ends by itself{sooner}."
         found.append(Finding("drill", "warn", drill_line(view.drill), advice))
     return found
 
@@ -112,7 +122,7 @@ def _home(view: Regions) -> list[Finding]:
     found = [Finding("home", "warn", one_line(text), advice) for text in view.warnings]
     if (left := home_left(view)) is not None and left.status != "down" and left.drain is None:
         leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
-        advice = "It returns after ten quiet minutes; at once by `thaiyyal-node transfer-leadership NODE`."
+        advice = "It returns when all has been quiet; at once by `thaiyyal-node transfer-leadership NODE`."
         text = f"the leader stands in {leads}, away from its home {name_text(left.name)}"
         found.append(Finding("home", "warn", text, advice))
     return found

@@ -112,13 +112,16 @@ def remarks(view: Regions) -> list[str]:
     lines = [one_line(text) for text in (*view.missing, *view.warnings)]
     for region in view.regions:
         if region.status == "down" and view.leader_id is not None:
-            lines.append(f"{name_text(region.name)} is lost or cut off: none of its nodes is up")
+            why = "is lost or cut off" if region.drain is None else "is away"
+            lines.append(f"{name_text(region.name)} {why}: none of its nodes is up")
         if region.drain is not None:
             lines.append(f"{drain_line(region.drain)}; take it back: {undrain_command(region.name)}")
     if (home := home_left(view)) is not None and home.status == "up" and home.drain is None:
         lines.append(f"the leader is away from its home, {name_text(home.name)}")
     lines += [f"planned: {one_line(plan)}" for plan in view.plans]
-    if view.drill is not None:
+    if view.drill is not None and view.drill.phase == "returning":
+        lines.append(drill_line(view.drill))
+    elif view.drill is not None:
         end = f"end it: {drill_command(view.drill, '--end')}"
         lines.append(
             f"{drill_line(view.drill)}; {'a node of another region can end it' if view.silent else end}"
@@ -136,16 +139,20 @@ def home_left(view: Regions) -> Region | None:
 def status_line(view: Regions) -> str:
     """All in one line, for `status`."""
     count = f"{len(view.regions)} region{'s' * (len(view.regions) != 1)}"
-    lost = [f"{name_text(each.name)} is lost" for each in view.regions if each.status == "down"]
-    drained = [f"{name_text(each.name)} is drained" for each in view.regions if each.drain is not None]
+    down = [each for each in view.regions if each.status == "down"]
+    lost = [f"{name_text(each.name)} is {'away' if each.drain else 'lost or cut off'}" for each in down]
+    drained = [_drain_state(each.drain) for each in view.regions if each.drain is not None]
     drill = [] if view.drill is None else [f"a drill of {name_text(view.drill.region)} runs"]
     return " · ".join([f"{count}: {verdict_line(view)}", *(lost if view.leader_id else ()), *drained, *drill])
 
 
 def drain_line(drain: Drain) -> str:
     """How far it is."""
-    state = "is drained" if drain.drained else "drains"
-    return f"{name_text(drain.region)} {state}" + (f": {one_line(drain.detail)}" if drain.detail else "")
+    return _drain_state(drain) + (f": {one_line(drain.detail)}" if drain.detail else "")
+
+
+def _drain_state(drain: Drain) -> str:
+    return f"{name_text(drain.region)} {'is drained' if drain.drained else 'drains'}"
 
 
 def undrain_command(region: str) -> str:

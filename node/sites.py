@@ -12,6 +12,12 @@ WITNESS: Final = "=witness"
 HOME: Final = "=home"
 _NAMES: Final = frozenset({REGION, WITNESS, HOME})
 
+MAY_BE_CUT_OFF: Final = (
+    "This region may only be cut off while the others go on, and a recovery would then make a second cluster: ask "
+    "a node of another region first."
+)
+"""Said of a node without a majority, wherever `recover` is named."""
+
 
 class Site(NamedTuple):
     """As the options of `start` say it."""

@@ -131,7 +131,7 @@ async def _wait_drained(client: Client, drain: Drain, timeout_s: float) -> Drain
 def undrain_command(region: str, addresses: list[str], as_json: bool) -> None:
     """Take a drain back: the region gets tasks again, and may lead."""
     drain = ask(addresses, lambda client: client.regions.undrain(region))
-    tell(f"{region} gets tasks again, and may lead", dict(drain.raw), as_json=as_json)
+    tell(f"{region} is not drained any more", dict(drain.raw), as_json=as_json)
 
 
 @command.command("drill")

@@ -29,7 +29,7 @@ from node.coordinator.state.levels import outlook
 from node.coordinator.state.members import Member
 from node.errors import Unavailable
 from node.links.settings import LinkClass
-from node.sites import NOWHERE, site_of
+from node.sites import MAY_BE_CUT_OFF, NOWHERE, site_of
 from raft.machine import Status
 from workflow.messages import Size
 from workflow.resources import CPU, amounts_of
@@ -188,11 +188,7 @@ class ClusterLens:
         if not status.voters:
             text = "this node waits to be added to the log's members; no leader answers"
         elif len(seen) < needed:
-            text += (
-                f", itself included, and {needed} are needed. Start those again that it does not see ({missing}); if "
-                "they are lost for ever, see `thaiyyal-node recover`; if they have other addresses now, start one with "
-                "--join HOST:PORT of another"
-            )
+            text += f", itself included, and {needed} are needed. {self._way_back(missing)}"
         elif leaderless_s < ELECTION_S:
             text += ": an election is under way"
         else:
@@ -205,6 +201,19 @@ class ClusterLens:
             losses_survived=min(len(seen) - needed, 0),
             next_step=text,
             leads=False,
+        )
+
+    def _way_back(self, missing: str) -> str:
+        """To a majority. With regions the others may well have one."""
+        coordinator, _ = self._read()
+        regions = {member.id: site_of(member.labels).region for member in coordinator.members()}
+        here = regions.get(self._node_id, "")
+        if here and self._is_drilled(here):
+            return f"A drill of {here} runs, and ends by itself"
+        caution = f"{MAY_BE_CUT_OFF} " if len(set(regions.values())) > 1 else ""
+        return (
+            f"{caution}Start those again that it does not see ({missing}); if they are lost for ever, see "
+            "`thaiyyal-node recover`; if they have other addresses now, start one with --join HOST:PORT of another"
         )
 
     def _view(

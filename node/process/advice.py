@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.process.start_command import TOKEN, StartCommand
+from node.sites import MAY_BE_CUT_OFF
 
 _SHOWN: Final = 5
 _PLACE: Final = "HOST:7411"
@@ -55,6 +56,7 @@ class Standing:
         default_factory=dict
     )  # voters by the log here that do not answer: id -> address
     voters: int = 0  # by the log here; 0 without one
+    is_spread: bool = False  # the cluster has several regions
 
 
 def advise(now: Standing) -> Advice:
@@ -80,11 +82,12 @@ def advise(now: Standing) -> Advice:
         )
     if now.silent and len(now.silent) * 2 >= now.voters:
         silent = _some(f"{node_id} at {address or '?'}" for node_id, address in sorted(now.silent.items()))
+        caution = f"{MAY_BE_CUT_OFF} " if now.is_spread else ""
         return Advice(
             "voters",
             f"{len(now.silent)} of {now.voters} voters do not answer, and without a majority nothing is accepted: "
-            f"{silent}. Start them; this node goes on by itself then. Only if they are gone for good, stop what is "
-            "left, and see what this node alone would keep:",
+            f"{silent}. {caution}Start them; this node goes on by itself then. Only if they are gone for good, stop "
+            "what is left, and see what this node alone would keep:",
             (now.command.other("recover", "--single", "--data-dir", str(now.data_dir)),),
         )
     if now.alone:

@@ -88,4 +88,5 @@ def _standing(node: Assembly, reason: str) -> Standing:
             if voter != links.node_id and not mesh.is_up(voter, LinkClass.RAFT)
         },
         voters=len(voters),
+        is_spread=links.watch.vicinity is not None,
     )

@@ -16,6 +16,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from node.sites import MAY_BE_CUT_OFF
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.forks import AS_SCRIPT
 from tests.node_process import NodeProcess, run_cli
@@ -153,6 +154,9 @@ def test_the_command_outlasts_the_silence_of_its_node_and_ctrl_c_says_what_goes_
         assert f"the drill of {region} goes on" in first.communicate(timeout=30)[1]
     assert first.returncode == 130
     assert "ask one of another region" in run_cli("regions", "drill", region, "--end", node=node).stderr
+    assert node.request("GET", "/v1/cluster")["next"].endswith(
+        f"A drill of {region} runs, and ends by itself"
+    )
     report = json.loads(run_cli("regions", "drill", region, "--follow", "--json", node=node).stdout)
     assert (report["outcome"], report["not_as_before"]) == ("completed", [])
     assert report["pause_s"] > 0
@@ -165,8 +169,14 @@ def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluste
     def seen_by(name: str) -> Regions:
         return until(cluster.nodes[name], lambda found: "either us is cut off" in found.verdict)
 
-    with ThreadPoolExecutor() as both:
-        views = list(both.map(seen_by, ("us", "w")))
+    with ThreadPoolExecutor() as at_once:
+        asked = [at_once.submit(seen_by, name) for name in ("us", "w")]
+        eventually(
+            lambda: MAY_BE_CUT_OFF in cluster.nodes["us"].request("GET", "/v1/cluster")["next"],
+            timeout_s=60,
+            what="a warning of a second cluster",
+        )
+        views = [each.result() for each in asked]
     for found in views:
         assert (found.leader_id, found.survives_any_loss) == (None, None)
         assert [(each.name, each.nodes_up) for each in found.regions] == [("eu", 0), ("us", 2), ("ap", 0)]

@@ -25,7 +25,7 @@ from node.features.regions.draining import DrainView
 from node.features.regions.drills.viewing import DrillView
 from node.features.regions.overview.picture import Seen, Stand, picture_of
 from node.features.regions.overview.render import regions_object
-from node.sites import Site
+from node.sites import MAY_BE_CUT_OFF, Site
 from thaiyyal import regions as client_regions
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.errors import ApiError, Unreachable
@@ -132,6 +132,18 @@ async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -
     )
 
 
+async def test_a_drained_region_that_is_stopped_is_not_called_lost() -> None:
+    drain = DrainView("us-east", True, NOW, "ann", True)
+    found = await view(down("us-east"), changed(SEEN, drains=[drain]), WITHOUT_US)
+    assert lines.status_line(found).endswith(" · us-east is away · us-east is drained")
+    assert "us-east is away: none of its nodes is up" in lines.remarks(found)
+
+
+async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:
+    found = await view(seen=changed(SEEN, drills=[drill("returning")]))
+    assert lines.remarks(found) == ["the drill of us-east is ending"]
+
+
 # ---- doctor -------------------------------------------------------------------------------------------------------
 
 
@@ -188,6 +200,13 @@ async def test_doctor_names_the_drill_for_which_tasks_wait(region: str, advises_
     assert found.text.endswith(f"in region {region} while the drill of us-east runs")
     assert "regions drill us-east --end" in found.what_to_do
     assert ("Start a node" in found.what_to_do) == advises_a_node
+
+
+async def test_doctor_without_a_leader_warns_of_a_second_cluster_before_it_names_a_recovery() -> None:
+    found = await told(down("us-east", "ap-south"), Seen())
+    assert found["leader"].what_to_do.startswith(MAY_BE_CUT_OFF)
+    alike = [each._replace(site=Site()) for each in down("us-east", "ap-south")]
+    assert (await told(alike, Seen()))["leader"].what_to_do.startswith("Start the missing voters")
 
 
 async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
