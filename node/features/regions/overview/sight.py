@@ -44,6 +44,11 @@ class Sight:
 
     async def look(self, admin: ClusterAdmin) -> tuple[Picture, Seen]:
         """Within PATIENCE_S, with a leader or without."""
+        leader_id = self._node.watch.leader_id
+        if leader_id not in (None, self.node_id) and self._node.level() < REGIONS_LEVEL:
+            # It may be of a release that knows nothing of regions: asking it would take all the patience.
+            known = Seen(leader_id, self._own_round_trips())
+            return picture_of(await self._stands(admin), known, None, here=self.region), known
         stands, seen, outlook = await asyncio.gather(self._stands(admin), self._of_leader(), admin.regions())
         seen = seen or self._own()
         return picture_of(stands, seen, outlook, here=self.region), seen
@@ -63,11 +68,6 @@ class Sight:
         ]
 
     async def _of_leader(self) -> Seen | None:
-        watch = self._node.watch
-        if watch.leader_id not in (None, self.node_id) and self._node.level() < REGIONS_LEVEL:
-            return Seen(
-                watch.leader_id, self._own_round_trips()
-            )  # it may be of a release that cannot be asked
         try:
             return _decode_seen(await self._asker.ask(METHOD, b"", patience_s=PATIENCE_S, repeatable=True))
         except (Unavailable, NotLeader, OutcomeUnknown):
