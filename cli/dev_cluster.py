@@ -25,7 +25,7 @@ from cli import exits
 from cli.addresses import port_is_free
 from cli.cluster_options import has_identity
 from cli.hints import with_node
-from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, survival_line
+from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, survival_line, with_regions
 from cli.output import err_console, note, out_console, plain_table
 from cli.processes import ending_with_this_process, log_line, log_tail, node_environment
 from cli.questions import IMPATIENT
@@ -340,11 +340,8 @@ class Development:
             (names.get(member.address, ""), member.api_address, *row)
             for member, row in zip(members, member_rows(members), strict=True)
         ]
-        out.print(
-            plain_table(
-                ("NODE", "API", *MEMBER_COLUMNS), rows, width=out.width, drops=("ID", *MEMBER_DROPS[:-2])
-            )
-        )
+        table = with_regions(members, ("NODE", "API", *MEMBER_COLUMNS), rows, at=2)
+        out.print(plain_table(*table, width=out.width, drops=("ID", *MEMBER_DROPS[:-2])))
         self._survived = view.losses_survived
         voters = min(view.voters_wanted, len(self._children) - len(self._workers))
         if view.losses_survived <= 0 and voters >= 3:  # nothing is wrong: they have just come
@@ -356,6 +353,8 @@ class Development:
         for command in _workflow_to_try():
             out.print(f"  thaiyyal-node {command}{option if command.startswith('run') else ''}")
         out.print(f"  thaiyyal-node top{option}")
+        if any(member.region for member in members):
+            out.print(f"  thaiyyal-node regions{option}")
         victim = self._children[-1]
         pid = victim.process.pid if victim.process is not None else 0
         out.print(
