@@ -123,6 +123,7 @@ class Core:
         self._ack_due = False
         self._round_seen = 0
         self._leader_contact = -inf
+        self.leader_heard_at = -inf  # unlike the line above, a link that closes leaves it
         self._link_tries = 0
         self._campaign_at = -inf
         self._votes: set[str] = set()

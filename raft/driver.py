@@ -272,6 +272,11 @@ class Raft:
         """Has nothing happened for a while, so that heartbeats are further apart?"""
         return self._core.rests
 
+    @property
+    def leader_heard_at(self) -> float:
+        """When another member has last spoken here as the leader, on the loop's clock; -inf: never."""
+        return self._core.leader_heard_at
+
     def status(self) -> Status:
         core, counters = self._core, self._counters
         return Status(

@@ -33,7 +33,7 @@ def hear_leader(core: Core, now: float, sender: str, *, rests: bool = False) -> 
         if core.leader_id is not None and core.leader_id != sender:
             return False
         core._become_follower(now, core.term, sender)
-    core._leader_contact = now
+    core._leader_contact = core.leader_heard_at = now
     core._link_tries = 0
     core._reset_election_timer(now, rests=rests)
     return True

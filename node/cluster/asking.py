@@ -78,6 +78,10 @@ class Asker:
         """See LeaderWatch."""
         return self._watch.vicinity
 
+    def is_standby(self) -> bool:
+        """See `LeaderWatch.is_standby`."""
+        return self._watch.is_standby()
+
     def is_cut_off(self) -> bool:
         """Does somebody wait for the running task, at a node that reaches no leader for its region's sake?"""
         vicinity = self._watch.vicinity

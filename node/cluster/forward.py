@@ -344,20 +344,24 @@ class ClusterEngine:
         """See `questions.Ask`."""
         read = answer_reader(type(question))
         if isinstance(question, Change):
-            if self._local is not None:  # a leader of an older version could not even read it
-                level = self._local.replica.schema.level_of(question.__struct_config__.tag)
-                self._local.check_level(max(level, question.feature_level))
+            if (local := self._replica()) is not None:  # a leader of an older version could not even read it
+                level = local.replica.schema.level_of(question.__struct_config__.tag)
+                local.check_level(max(level, question.feature_level))
             answer: A = read(await self._command(self._as_own(question)))
             if self.watch.vicinity is not None:
                 self.watch.vicinity.reads.changed(_thing_of(question))
             return answer
-        if stale and self._local is not None:
-            return await question.answer(self._local)
+        if stale and (local := self._replica()) is not None:
+            return await question.answer(local)
         if (vicinity := self.watch.vicinity) is not None and question.is_near and reads_near():
             asked, thing = written(question), _thing_of(question)
             near: A = read(await self._read_near(vicinity.reads, question.method, lambda _: asked, thing))
             return near
         return await self._read(question, read)
+
+    def _replica(self) -> Coordinator | None:
+        """This node's, unless it is a standby's."""
+        return None if self._local is None or self.watch.is_standby() else self._local
 
     def _as_own(self, change: Any) -> Any:
         """Under a name that no other change has."""
@@ -475,9 +479,9 @@ class ClusterEngine:
     async def get(
         self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0, stale: bool = False
     ) -> ExecutionView:
-        """See Engine. `stale` is ignored on nodes without a replica: what they answer is fresh."""
+        """See Engine. `stale` is ignored on workers and standbys: what they answer is fresh."""
         local = self._local
-        if stale and local is not None:
+        if stale and local is not None and not self.watch.is_standby():
             return await local.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
         if (vicinity := self.watch.vicinity) is not None and reads_near():
             asking = partial(wire.GetCall, execution_id, steps)
@@ -572,9 +576,9 @@ class ClusterEngine:
 
     def freshness(self) -> Freshness | None:
         """See Engine."""
-        if self._local is None:
+        if (local := self._replica()) is None:
             return None
-        replica = self._local.replica
+        replica = local.replica
         age_s = max(self._wall() - replica.state.now, 0.0)
         return Freshness(applied_index=replica.applied_index, age_s=age_s)
 

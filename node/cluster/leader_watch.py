@@ -22,6 +22,8 @@ class LeaderWatch:
         self.term = 0
         self.vicinity: Vicinity | None = None
         """While this node knows of another region: what answers in the leader's place, and whether it is reached."""
+        self.is_standby: Callable[[], bool] = lambda: False
+        """Has this node a replica that no leader keeps up (standby.py)? Then it asks as one without any does."""
         self._changed = asyncio.Event()
         self._listeners: list[OnChange] = []
 

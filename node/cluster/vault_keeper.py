@@ -162,7 +162,7 @@ class VaultKeeper(VaultRows):
         """As `sealer`, for what is about to enter the cluster: with `encrypts` the tenant gets its first key."""
         if self._is_blind and await self._others_have_masters():
             raise KeyMissing(self._no_master)
-        if self._coordinator is None:
+        if self._coordinator is None or self._asker.is_standby():
             now = asyncio.get_running_loop().time()
             if now - self._fetched_at.get(tenant, float("-inf")) > _STALE_S:
                 await self.catch_up(tenant)

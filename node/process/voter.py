@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Final
 
 from node.beat import phase_s
@@ -12,6 +13,7 @@ from node.cluster.arrivals import Arrivals
 from node.cluster.control import ClusterControl
 from node.cluster.engine_server import EngineServer
 from node.cluster.replicas import ReplicaCalls
+from node.cluster.standby import Standby
 from node.cluster.trusting import TrustParts
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.remote import RemoteWorkers
@@ -23,7 +25,7 @@ from node.process.settings import NodeSettings
 from node.sites import site_of
 from node.telemetry.figures import LogMeter
 from raft.driver import Raft
-from raft.effects import RoleChanged
+from raft.effects import Role, RoleChanged
 from raft.machine import Event, Status
 
 AHEAD_S: Final = 0.001
@@ -42,6 +44,12 @@ class Voter:
         self._watch = links.watch
         self._vicinity = links.vicinity
         self._log: Raft | None = None
+        self._loop = asyncio.get_running_loop()
+        self._led_until = -inf
+        self._standby = Standby()
+        self._standby.unconfirmed_s = lambda: links.vicinity.unconfirmed_s()
+        self._standby.unheard_s = lambda: self._loop.time() - max(self.log.leader_heard_at, self._led_until)
+        links.watch.is_standby = self._standby.is_one
         links.distances.log_status = self.status
         coordinator.leader.placing.ways = links.distances
         ReplicaCalls(
@@ -100,6 +108,7 @@ class Voter:
             listener=partial(self._on_event, control),
             meter=self.meter,
         )
+        self._note_standing()
         log_has_begun(directory)
         coordinator.on_members = members_changed
         members_changed()
@@ -148,12 +157,22 @@ class Voter:
         return frozenset() if self._log is None else frozenset(self._log.status().learners)
 
     def _on_event(self, control: ClusterControl, event: Event) -> None:
+        self._note_standing()
         self.coordinator.on_raft_event(event)
         if isinstance(event, RoleChanged) and not self._knows_better(event):
             # A witness that is elected only passes the log on: requests wait for the next one, as in an election.
             leader = event.leader_id
             self._watch.set(None if leader is None or self._is_witness(leader) else leader, event.term)
         control.steering.poke()
+
+    def _note_standing(self) -> None:
+        status, standby = self.status(), self._standby
+        if status is None:
+            return
+        if standby.leads:
+            self._led_until = self._loop.time()
+        standby.leads = status.role is Role.LEADER
+        standby.is_named = status.node_id in status.voters or status.node_id in status.learners
 
     def _knows_better(self, event: RoleChanged) -> bool:
         """A log that hears of no leader says little while the leader of its term speaks on the task link: a node whose

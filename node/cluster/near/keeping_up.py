@@ -97,6 +97,7 @@ class KeepingUp:
         return (
             status is not None
             and (status.node_id in status.voters or status.node_id in status.learners)
+            and not self._watch.is_standby()
             and self._coordinator.history_complete
         )
 

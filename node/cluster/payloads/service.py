@@ -385,7 +385,8 @@ class PayloadService:
     async def look(self, name: bytes, tenant: str) -> wire.Looked:
         """What is known of a stored payload of this tenant. Raises NotFound: in the same way, and after the same steps,
         for one that is another's and for one that never was."""
-        found = self._look_here(name) if self._coordinator is not None else None
+        is_here = self._coordinator is not None and not self._asker.is_standby()
+        found = self._look_here(name) if is_here else None
         if found is None or not found.view.stored or found.view.tenant != tenant:
             found = await self._look_elsewhere(name, tenant)
         if found.view.tenant != tenant:
@@ -491,7 +492,7 @@ class PayloadService:
         return await self._relaying.chunk(vicinity, wire.RelayCall(name, digest, voters))
 
     async def _keep_relayed(self, name: bytes, chunk: bytes) -> None:
-        if self._node_id in self._voters():
+        if self._node_id in self._voters() and not self._asker.is_standby():
             await self._take_chunk(name, chunk)
             return
         if self._coordinator is None:

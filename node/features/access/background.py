@@ -1,6 +1,6 @@
 """API tokens and quotas on every node: who is let in here, and what admins ask.
 
-A voter looks into its own replica; a node without one asks the leader, and remembers the answer for `remember_s`: so
+A voter looks into its own replica; a worker or a standby asks the leader, and remembers the answer for `remember_s`: so
 long a revoked token may still be taken there. What is not known here is asked for, too, since a replica may be behind.
 In a cluster of several regions a replica of its own region answers in the leader's place, for a request that reads
 near and while the region is cut off.
@@ -125,7 +125,7 @@ class ApiAccess(Part):
 
     async def find(self, id: str) -> ApiToken | None:
         """See authentication.TokenSource."""
-        if self._admitting is not None:
+        if self._admitting is not None and not self._watch.is_standby():
             token = self._admitting.known(id)
             if token is not None or self._admitting.is_leading:
                 return token

@@ -118,7 +118,7 @@ class TablesOfCluster:
     async def voters(self) -> list[str]:
         """Those that keep tables, as far as this node knows."""
         node = self.node
-        if node.node_id in node.voters():
+        if node.node_id in node.voters() and not node.watch.is_standby():
             return sorted(node.full_voters())
         if (place := await place_of_leader(node)) is not None:
             self._voters = place.voters

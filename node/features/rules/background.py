@@ -1,8 +1,8 @@
 """What every node knows of rules and grants, to judge the calls of its clients.
 
-A node with a replica looks there. Another one asks the leader, and remembers the answer for `REMEMBER_S`: so long a
-change may be unknown to it. For a request that reads near it asks a replica of its region, and what that says holds for
-such requests alone.
+A voter looks into its replica. A worker or a standby asks the leader, and remembers the answer for `REMEMBER_S`: so
+long a change may be unknown to it. For a request that reads near it asks a replica of its region, and what that says
+holds for such requests alone.
 """
 
 from __future__ import annotations
@@ -35,20 +35,28 @@ class CallRights(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""
-        return cls(node.ask, node.coordinator.rights if node.coordinator is not None else None, node.level)
+        rights = node.coordinator.rights if node.coordinator is not None else None
+        return cls(node.ask, rights, node.level, node.watch.is_standby)
 
-    def __init__(self, ask: Ask, rights: Rights | None, level: Callable[[], int] = lambda: LEVEL) -> None:
+    def __init__(
+        self,
+        ask: Ask,
+        rights: Rights | None,
+        level: Callable[[], int] = lambda: LEVEL,
+        is_standby: Callable[[], bool] = lambda: False,
+    ) -> None:
         """`rights`: of the node's replica, if it has one."""
         self._ask = ask
         self._rights = rights
         self._level = level
+        self._is_standby = is_standby
         self._loop = asyncio.get_running_loop()
         self._given: dict[tuple[str, bool], tuple[bool, float]] = {}
         self._verdicts: dict[tuple[object, Permission, Thing, bool], tuple[Verdict, float]] = {}
 
     def are_given(self, caller: Caller) -> bool | None:
         """See Judging."""
-        if self._rights is not None:
+        if self._rights is not None and not self._is_standby():
             return self._rights.are_given(caller.tenant)
         if 1 < self._level() < LEVEL:  # a leader has said so, and may not know the question
             return False
@@ -65,11 +73,15 @@ class CallRights(Part):
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
         """See Judging."""
-        return self._rights is not None and self._rights.is_known_to_permit(caller, permission, thing)
+        return (
+            self._rights is not None
+            and not self._is_standby()
+            and self._rights.is_known_to_permit(caller, permission, thing)
+        )
 
     async def verdict(self, caller: Caller, permission: Permission, thing: Thing) -> Verdict:
         """See Judging."""
-        if self._rights is not None:
+        if self._rights is not None and not self._is_standby():
             return self._rights.verdict(caller, permission, thing)
         key = who_is(caller), permission, thing, reads_near()
         known = self._verdicts.get(key)

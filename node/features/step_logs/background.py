@@ -279,21 +279,31 @@ class StepLogs(Part):
         return _encode(await self._read_here(_look(payload)))
 
     async def _on_gather(self, caller: str, payload: bytes) -> bytes:
+        if self._watch.is_standby():
+            raise Unavailable(f"node {self._node_id} is a standby, and is sent no lines")
         return _encode(await self.read(payload.decode()))
+
+    def _is_sent_lines(self) -> bool:
+        return self._store is not None and not self._watch.is_standby()
+
+    async def _gathered_elsewhere(self, execution_id: str) -> bytes:
+        """By a voter of this region, else by the leader."""
+        asked, vicinity = execution_id.encode(), self._watch.vicinity
+        for gatherer in vicinity.replicas_here() if vicinity is not None else ():
+            with contextlib.suppress(Unavailable):
+                return await self._calls.call(gatherer, GATHER, asked, timeout_s=CALL_TIMEOUT_S)
+        leader = await self._watch.wait(CALL_TIMEOUT_S)
+        return await self._calls.call(leader, GATHER, asked, timeout_s=CALL_TIMEOUT_S)
 
     async def _read_here(self, look: Look) -> Found:
         store = self._store
         return await self._in_thread(lambda: store.read(look)) if store is not None else Found([], look.after)
 
     async def read(self, execution_id: str) -> list[StepLine]:
-        """Everything that is kept of an execution, in order. Raises Unavailable on a node without a log that finds no
+        """Everything that is kept of an execution, in order. Raises Unavailable on a worker or standby that finds no
         leader."""
-        if self._store is None:
-            here = self._watch.vicinity.replicas_here() if self._watch.vicinity is not None else []
-            gatherer = here[0] if here else await self._watch.wait(CALL_TIMEOUT_S)
-            return _lines(
-                await self._calls.call(gatherer, GATHER, execution_id.encode(), timeout_s=CALL_TIMEOUT_S)
-            )
+        if not self._is_sent_lines():
+            return _lines(await self._gathered_elsewhere(execution_id))
         look = Look(execution_id)
         found = [await self._read_here(look)]
         timeout_s = REFUSALS_TIMEOUT_S if execution_id.endswith(REFUSALS) else OTHERS_TIMEOUT_S
@@ -334,7 +344,7 @@ class StepLogs(Part):
             if ended.done():
                 await asyncio.sleep(SETTLE_S)
                 is_last = True
-            if is_last or self._store is None:
+            if is_last or not self._is_sent_lines():
                 lines = await self.read(execution_id)
             else:
                 found = await self._read_here(Look(execution_id, after))

@@ -89,6 +89,21 @@ async def test_every_node_tells_what_a_worker_printed_when_the_leader_is_gone(tm
             assert await nodes.read(name) == ["one", "two"]
 
 
+async def test_a_standby_tells_what_the_voters_have(tmp_path: Path) -> None:
+    async with running(tmp_path) as nodes:
+        watch = LeaderWatch()
+        watch.is_standby = lambda: True
+        for each in (watch, nodes.watch):
+            each.set("v1", 1)
+        calls = cast(Calls, MemoryCalls(nodes.links, "s1"))
+        nodes.logs["s1"] = StepLogs(
+            node_id="s1", calls=calls, watch=watch, voters=frozenset, data_dir=tmp_path / "s1"
+        )
+        nodes.logs["w1"].take([said("one")])
+        await nodes.logs["w1"].drain(10.0)
+        assert await nodes.read("s1") == ["one"]
+
+
 async def test_lines_wait_for_a_leader_and_the_number_that_waits_is_bounded(tmp_path: Path) -> None:
     async with running(tmp_path, outbox_bytes_max=400) as nodes:
         nodes.logs["w1"].take([said(f"{number}") for number in range(10)])

@@ -66,7 +66,7 @@ class Watching:
         """Until cancelled; or it has nothing to do on this node."""
         node, coordinator = self._node, self._node.coordinator
         while coordinator is not None and not node.site.is_witness:
-            if GOALS.of(coordinator.state) and node.node_id in node.voters():
+            if GOALS.of(coordinator.state) and node.node_id in node.voters() and not node.watch.is_standby():
                 await self._round(coordinator)
                 await until_beat(LOOK_S)
             else:

@@ -1,0 +1,75 @@
+"""A node that may vote and does not has a replica that is empty, or old: its API goes by the leader, as a worker's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.node_process import NodeProcess
+from tests.process.test_cluster_rules import Person, workflow
+from tests.process.test_upgrade import LONG_RUN
+
+pytestmark = [pytest.mark.timeout(220), LONG_RUN]
+
+FORBID = 'forbid (principal, action == Action::"executions:start", resource == Workflow::"{}");'
+
+
+class Holder(Person):
+    """Of an operator's API token."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        made = cluster.leader().request("POST", "/v1/access/tokens", {"name": "ci", "role": "operator"})
+        self.id, self.token = made["id"], made["text"]
+
+    def starts(self, node: NodeProcess, name: str) -> tuple[int, Any]:
+        return self.ask(node, "POST", "/v1/executions", {"workflow_id": name, "wait_s": 5})
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_cluster(tmp_path_factory.mktemp("standby"), voters=3, workers=0) as cluster:
+        cluster.add("fourth")
+        cluster.wait_formed(voters=3, up=4)
+        for id in ("refund", "payout"):
+            cluster.leader().request("POST", "/v1/workflows", {"id": id, "workflow": workflow("1")})
+        cluster.leader().request("PUT", "/v1/access/rules", {"text": FORBID.format("payout")})
+        yield cluster
+
+
+def check_it_is_as_the_leader_says(cluster: Cluster, node: NodeProcess, forbidden: str, free: str) -> None:
+    holder = Holder(cluster)
+    eventually(
+        lambda: holder.starts(node, forbidden)[0] == 403, timeout_s=15, what="the rule holds", every_s=0.5
+    )
+    status, execution = holder.starts(node, free)
+    assert status == 200, execution
+    assert holder.ask(node, "GET", f"/v1/executions/{execution['id']}?consistency=stale")[0] == 200
+
+
+def test_rules_hold_at_one_that_never_voted(cluster: Cluster) -> None:
+    assert cluster.members()["fourth"]["vote"] == "standby"
+    check_it_is_as_the_leader_says(cluster, cluster.nodes["fourth"], "payout", "refund")
+
+
+def test_it_takes_changes_of_the_clusters_feature_level(cluster: Cluster) -> None:
+    cluster.nodes["fourth"].request("PUT", "/v1/access/rules", {"text": FORBID.format("payout")})
+
+
+def test_one_whose_vote_was_taken_away_forgets_a_revoked_token_and_old_rules(cluster: Cluster) -> None:
+    holder = Holder(cluster)
+    name = next(name for name, each in cluster.members().items() if each["vote"] == "voter")
+    former, drain = cluster.nodes[name], f"/v1/cluster/members/{cluster.ids[name]}/drain"
+    assert holder.starts(former, "refund")[0] == 200
+    cluster.leader().request("POST", drain, {"on": True})
+    eventually(lambda: cluster.members()[name]["vote"] == "standby", timeout_s=90, what="its vote has moved")
+    cluster.leader().request("DELETE", f"/v1/access/tokens/{holder.id}")
+    cluster.leader().request("PUT", "/v1/access/rules", {"text": FORBID.format("refund")})
+    eventually(
+        lambda: holder.ask(former, "GET", "/v1/executions")[0] == 401,
+        timeout_s=15,
+        what="the token is refused",
+    )
+    check_it_is_as_the_leader_says(cluster, former, "refund", "payout")

@@ -1,0 +1,71 @@
+"""A standby's replica is empty or old: who is one, and that nothing is decided by it there."""
+
+from __future__ import annotations
+
+from math import inf
+from pathlib import Path
+
+import pytest
+
+from node.caller import acting_as
+from node.cluster.forward import ClusterEngine
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.standby import Standby
+from node.features.access.background import ApiAccess
+from node.features.access.leader import Admitting
+from node.features.rules.background import CallRights
+from node.rights.judge import TENANT
+from node.rights.permissions import Permission
+from tests.features.rules.test_background import ANN, Leader
+from tests.unit.coordinator.test_access import Handler, Wire, running
+
+
+@pytest.mark.parametrize(
+    ("is_named", "unheard_s", "unconfirmed_s", "is_one"),
+    [
+        pytest.param(True, 1.0, 0.0, False, id="a voter of a log that rests"),
+        pytest.param(True, 601.0, 600.0, False, id="a voter that is cut off"),
+        pytest.param(True, inf, inf, False, id="a voter that starts without a leader"),
+        pytest.param(False, inf, inf, True, id="one that never learned"),
+        pytest.param(True, 4.0, 0.5, True, id="one that is sent the log no more"),
+        pytest.param(True, inf, 0.5, True, id="the same after a restart"),
+        pytest.param(True, 700.0, 600.0, True, id="the same when it has lost the leader, too"),
+    ],
+)
+def test_who_is_a_standby(is_named: bool, unheard_s: float, unconfirmed_s: float, is_one: bool) -> None:
+    standby = Standby()
+    standby.is_named = is_named
+    standby.unheard_s, standby.unconfirmed_s = lambda: unheard_s, lambda: unconfirmed_s
+    assert standby.is_one() is is_one
+
+
+async def test_tokens_rules_and_freshness_are_the_leaders_there(tmp_path: Path) -> None:
+    nodes: dict[str, dict[str, Handler]] = {}
+    is_standby = False
+    watch, own = LeaderWatch(), LeaderWatch()
+    own.is_standby = lambda: is_standby
+    watch.set("leader", 1)
+    own.set("leader", 1)
+    for name in ("new", "old"):
+        (tmp_path / name).mkdir()
+    async with running(tmp_path / "new", {}) as new, running(tmp_path / "old", {}) as old:
+        ApiAccess(calls=Wire("leader", nodes), watch=watch, admitting=Admitting(new.engine))
+        former = ApiAccess(calls=Wire("former", nodes), watch=own, admitting=Admitting(old.engine))
+        made, _ = await former.create(name="ci", tenant="acme", role="viewer", ttl_s=60.0)
+        await Admitting(old.engine).create(made, 60.0)
+        await former.revoke(made.id)
+        leader = Leader()
+        leader.answer = "no"
+        rights = CallRights(leader.ask, old.engine.rights, is_standby=own.is_standby)
+        engine = ClusterEngine(node_id="former", local=old.engine, calls=Wire("engine", nodes), watch=own)
+        assert await former.find(made.id) is not None
+        assert rights.are_given(ANN) is False
+        assert engine.freshness() is not None
+
+        is_standby = True
+        assert await former.find(made.id) is None
+        assert rights.are_given(ANN) is None
+        assert not rights.is_known_to_permit(ANN, Permission.READ.value, TENANT)
+        with acting_as(ANN):
+            assert (await rights.verdict(ANN, Permission.READ, TENANT)).answer == "no"
+        assert engine.freshness() is None
