@@ -13,7 +13,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -196,7 +196,7 @@ class Connection:
         is_in_doubt = False
         while True:
             address = self._choose(detour) if fail_over else self._addresses.first
-            is_watched = fail_over and repeatable is True and self._may_be_lost(address, answer_s)
+            is_watched = fail_over and repeatable is True and self._may_be_lost(address, waits=answer_s > 0)
             try:
                 if window is None:
                     answer = await self._attempt(
@@ -259,9 +259,9 @@ class Connection:
             return self._away.address
         return detour.left.pop(0) if detour.left else self._addresses.choose(now)
 
-    def _may_be_lost(self, address: str, answer_s: float) -> bool:
+    def _may_be_lost(self, address: str, *, waits: bool) -> bool:
         """With its region, while there is another address to ask."""
-        is_spread = self._is_spread if self._is_spread is not None else not answer_s
+        is_spread = self._is_spread if self._is_spread is not None else not waits
         return is_spread and self._addresses.all != (address,)
 
     def _answered(self, address: str, detour: Detour) -> None:
@@ -477,27 +477,37 @@ class Connection:
             way = await self._way(address, path)
         except _Repeatable as repeat:
             raise aiohttp.ClientConnectionError(str(repeat.error)) from None
-        async with self._open().request(
-            "GET" if body is None else "POST",
-            way.url + path,
-            params=query,
-            data=None if body is None else io.BytesIO(_encoded(body)),
-            headers=headers | way.headers,
-            timeout=timeout,
-            ssl=way.ssl,
-            allow_redirects=False,
-        ) as response:
+        async with self._over_stream(address):
+            response = await self._open().request(
+                "GET" if body is None else "POST",
+                way.url + path,
+                params=query,
+                data=None if body is None else io.BytesIO(_encoded(body)),
+                headers=headers | way.headers,
+                timeout=timeout,
+                ssl=way.ssl,
+                allow_redirects=False,
+            )
+        async with response, aclosing(_events_in(response)) as coming:
+            if response.status < 300:
+                self._is_spread = "X-Thaiyyal-Region" in response.headers
             is_renewed = response.status == 401 and self._ways.newer(address, way) is not None
             if response.status < 300 and address not in self._addresses.all:
                 self._answered(address, Detour(""))  # what it shows is not to be unseen at home
-            if not is_renewed:
-                async for event in _events_in(response):
-                    self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
-                    yield event
+            while not is_renewed:
+                async with self._over_stream(address):  # not over the yield: there the reader's code runs
+                    event = await anext(coming, None)
+                if event is None:
+                    break
+                self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
+                yield event
         if is_renewed:  # the node was started anew
             async with aclosing(self.events(address, path, query, body=body, last_id=last_id)) as events:
                 async for event in events:
                     yield event
+
+    def _over_stream(self, address: str) -> AbstractAsyncContextManager[None]:
+        return self._lookout.over(address) if self._may_be_lost(address, waits=True) else nullcontext()
 
     def patience(self) -> Patience:
         """For what is sent again although the call itself was answered."""
@@ -805,7 +815,7 @@ async def _lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
             raise aiohttp.ClientPayloadError(f"an event has more than {_event_bytes_max} bytes")
 
 
-async def _events_in(response: aiohttp.ClientResponse) -> AsyncIterator[tuple[str, dict[str, Any]]]:
+async def _events_in(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
     """See Connection.events."""
     if response.status in _REPEATED:
         problem = ApiError(response.status, _problem(await _content(response), response.status))

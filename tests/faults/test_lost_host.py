@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from socket import create_server, socket
 
 import pytest
@@ -30,8 +30,15 @@ class Hosts:
     asked: list[tuple[int, str]] = field(default_factory=list)  # host, idempotency key
     pause_s: float = 0.0
 
-    async def answer(self, request: web.BaseRequest) -> web.Response:
+    async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
         host = int(request.host.partition(":")[0].rpartition(".")[2])
+        if request.path == "/events":
+            stream = web.StreamResponse(headers=self.headers)
+            await stream.prepare(request)
+            for pause_s in (0.2, 600.0):
+                await stream.write(b'event: step\ndata: {"host": %d}\n\n' % host)
+                await asyncio.sleep(pause_s)
+            return stream
         self.asked.append((host, request.headers["Idempotency-Key"]))
         await asyncio.sleep(self.pause_s)
         return web.json_response(host, headers=self.headers)
@@ -83,6 +90,19 @@ async def test_calls_at_a_host_that_fell_silent_go_to_one_that_is_there(net: Net
         net.power([1, 2], on=False)
         assert await asyncio.gather(*(connection.call("POST", "/", key=key) for key in "ab")) == [3, 3]
         assert sorted(hosts.asked[-2:]) == [(3, "a"), (3, "b")]
+
+
+async def test_a_stream_may_be_quiet_and_ends_when_its_host_has_fallen_silent(net: Network) -> None:
+    async with (
+        served(net, retry=replace(HASTY, connect_timeout_s=0.5)) as (hosts, connection),
+        contextlib.aclosing(connection.events(hosts.addresses[0], "/events", {})) as stream,
+    ):
+        assert [await anext(stream), await anext(stream)] == [("step", {"host": 1})] * 2
+        net.power([1], on=False)
+        following = asyncio.ensure_future(anext(stream))
+        await asyncio.wait([following], timeout=30)
+        assert not following.cancel()
+        assert isinstance(following.exception(), TimeoutError)
 
 
 async def test_a_host_that_is_only_slow_is_waited_for(net: Network) -> None:
