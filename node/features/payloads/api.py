@@ -186,6 +186,7 @@ async def get_payload(call: Call) -> AnyReply:
     elif form != "json":
         parts, kind = _text_of(pieces), "text/plain; charset=utf-8"
     elif is_text:
+        pieces = _joined(await anext(pieces, b""), pieces)  # its first part, a quote, would not wait for that
         parts, kind = _json_of_text(pieces), "application/json"
     else:
         parts, kind = _json_of(call, payloads, pieces), "application/json"
