@@ -71,6 +71,12 @@ def stand_instead(core: Core, now: float, sender: str) -> None:
     core._election_deadline = min(core._election_deadline, max(now + wait_s, core._way_until))
 
 
+def majority_s(core: Core) -> float:
+    """How long a leader waits for a word of its majority. Those that do not hear it elect another all the same."""
+    near_s = core._settings.election_timeout_max_s
+    return max(near_s, core._settings.far_majority_s) if core.round_trip_s else near_s
+
+
 def bytes_come(core: Core, now: float, sender: str) -> None:
     """A long frame of `sender` is on its way, with its heartbeats behind it. If that is the leader it lives, and is
     told that it is heard."""

@@ -177,9 +177,8 @@ def tick_leader(core: Core, now: float) -> None:
     if core.rests:
         core.log.forget(min(core.applied_index, core.synced_index))
     core._heartbeat_at = _next_at_rest(settings, now) if core.rests else now + settings.heartbeat_interval_s
-    heard = [
-        p for p, progress in core.progress.items() if now - progress.contact < settings.election_timeout_max_s
-    ]
+    patience_s = far.majority_s(core)
+    heard = [p for p, progress in core.progress.items() if now - progress.contact < patience_s]
     if not has_quorum([*heard, core.node_id], core.log.config.voters):
         core._become_follower(now, core.term, None)
         return

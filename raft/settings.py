@@ -54,7 +54,10 @@ class Settings:
     read_rounds_max: int = 32
     """Rounds of reads under way at once, when members stand far apart: one waits a 32nd of a round trip for its own."""
     round_trip_s_max: float = 1.0
-    """What the owner says of the distance counts up to this: beyond it no leader keeps its majority anyway."""
+    """What the owner says of the distance counts up to this: timeouts that grow with it stay short."""
+    far_majority_s: float = 3.0
+    """How long a leader without a majority goes on calling itself leader, when members stand far apart: there one lost
+    packet holds up a connection for longer than an election timeout, and the next leader would fare no better."""
     tail_bytes_max: int = 16 * 1024 * 1024
     """Applied entries kept in memory for followers a little behind; older ones are read from the journal."""
 
