@@ -26,10 +26,10 @@ from node.coordinator.engine import (
     usage_object,
 )
 from node.coordinator.state.starter import Starter
-from node.coordinator.state.waited import waited_in
+from node.coordinator.state.waited import waited_in, with_waited
 from node.values.names import with_names
 from workflow.codec import decode
-from workflow.messages import StepError
+from workflow.messages import StepError, Usage
 from workflow.packages.pins import pins_in, versions_of
 from workflow.values import in_digits, to_json
 
@@ -151,9 +151,11 @@ def execution_json(view: ExecutionView) -> bytes:
     if view.steps is not None:
         parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
     if view.usage is not None:
-        if view.steps is not None:
+        waited_us = waited_in(view.usage) if view.usage.meters else 0
+        is_for_the_wait = waited_us and view.steps is None and view.usage == with_waited(Usage(), waited_us)
+        if not is_for_the_wait:
             parts += [b',"usage":', _encode(usage_object(view.usage))]
-        if view.usage.meters and (waited_us := waited_in(view.usage)):
+        if waited_us:
             parts += [b',"waited_for_regions_s":', _encode(waited_us / 1e6)]
     if view.parent is not None:
         parts.append(b',"parent":"%b"' % view.parent.encode())

@@ -68,7 +68,7 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
                 final = outputs[step]
                 break
     usage = together(_used_by(x)) if steps else None
-    if (waited := waited_us(x, plan)) is not None:
+    if (waited := waited_us(x, plan)) is not None and (waited or steps):
         usage = with_waited(usage or Usage(), waited)
     return ExecutionView(
         id=x.id,
