@@ -103,10 +103,14 @@ class Copying:
         loop = asyncio.get_running_loop()
         due_at, pause_s = loop.time() + _FIRST_S, _FIRST_S
         compared: frozenset[str] = frozenset()
+        was_wanting = False
         while True:
             await until_beat(unless=self._wanted)
             self._wanted.clear()
             others = self._others()
+            if self._upkeep.wants_copies and not was_wanting:  # earlier failures say nothing of this wish
+                pause_s = _FIRST_S
+            was_wanting = self._upkeep.wants_copies
             if self._upkeep.wants_copies or self.gaps() or not others <= compared:
                 due_at = min(due_at, loop.time() + pause_s)
             if not others or (loop.time() < due_at and not self._is_wanted):
@@ -122,7 +126,7 @@ class Copying:
     async def _compare(self, others: list[str]) -> bool:
         """False: it is to be done again soon."""
         compared: list[Coverage] = []
-        skipped = self._coordinator.stores.skipped
+        skipped, was_wanting = self._coordinator.stores.skipped, self._upkeep.wants_copies
         for other in others:
             with self._logged(other):
                 if (coverage := await self._compare_with(other)) is not None:
@@ -130,6 +134,8 @@ class Copying:
         self._looked.set()
         with self._logged(self._node.node_id):
             own = await self._upkeep.read(self._coverage)
+            if self._upkeep.wants_copies and not was_wanting:  # damaged meanwhile: not what was compared
+                return False
             if compared and (self._upkeep.wants_copies or own.gaps or together(own, compared) != own):
                 await self._upkeep.do(chores.Settle(compared=tuple(compared)))
             if compared:
