@@ -18,6 +18,7 @@ from urllib.request import Request, urlopen
 from benchmarks.nodes_from import program_and_folder
 from tests import forks
 from tests import login as login  # urlopen is logged in from here on
+from tests.runner import cpu_time
 from thaiyyal.client import RetrySettings, SyncClient
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -116,6 +117,8 @@ class NodeProcess:
     def kill(self) -> None:
         """kill -9, and wait until the process is gone."""
         assert self.process is not None
+        if self.process.returncode is None:
+            cpu_time.count_orphans_of(self.pid)
         self.process.kill()
         self.process.wait()
 
