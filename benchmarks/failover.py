@@ -26,8 +26,9 @@ import aiohttp
 
 from benchmarks.report import latency_figures, machine, print_table, write_json
 from tests import login
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 EVERY_S = 0.02
 WATCH_S = 6.0

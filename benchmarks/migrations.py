@@ -19,8 +19,9 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from benchmarks.report import machine, percentile, print_table, write_json
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.marked import flow, step
+from tests.waiting import eventually
 from thaiyyal.client import Client, Start
 
 EVERY_S, QUIET_S, SETTLE_S = 0.02, 10.0, 3.0

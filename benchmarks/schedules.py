@@ -32,7 +32,8 @@ from benchmarks.failover import lose_leader
 from benchmarks.idle import cpu_s
 from benchmarks.report import machine, percentile, print_table, write_json
 from tests import login
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
+from tests.waiting import eventually
 
 PER_TENANT: Final = 10_000
 IDLE_S: Final = 30.0

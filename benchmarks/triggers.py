@@ -26,9 +26,10 @@ import aiohttp
 
 from benchmarks.report import children_of, machine, print_table, process_use, write_json
 from tests import login
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.packages.nodes import ECHO, nodes_with
 from tests.packages.servers.kafka import MISSING, KafkaServer
+from tests.waiting import eventually
 
 TOGETHER: Final = 64  # requests under way at each node
 SCHEDULE: Final = {

@@ -21,7 +21,8 @@ from types import TracebackType
 from typing import Any, TypeVar
 
 from node.features.audit.verify import read_authorities, verify
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
+from tests.waiting import eventually
 from thaiyyal.client import Client, ClientError, Execution, RetrySettings, Start, Unreachable
 
 T = TypeVar("T")
@@ -218,7 +219,7 @@ def check_audit(cluster: Cluster, started: Collection[str]) -> None:
         found = [node.request("GET", "/v1/status")["engine"].get("audit") for node in cluster.alive()]
         return len({head["head"] for head in found if head is not None}) == 1
 
-    eventually(heads, timeout_s=30, what="one head of the audit log on all voters")
+    eventually(heads, what="one head of the audit log on all voters")
     with cluster.client() as client:
         lines = b"".join(client.audit.export()).splitlines(keepends=True)
     verify(lines, read_authorities((cluster.nodes["v0"].data_dir / "security" / "ca.crt").read_bytes()))

@@ -9,33 +9,15 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 from thaiyyal.client import RetrySettings, SyncClient
 
-T = TypeVar("T")
 FORM_TIMEOUT_S = 90.0
-
-
-def eventually(check: Callable[[], T], *, timeout_s: float, what: str, every_s: float = 0.05) -> T:
-    """The first true result of `check`. What it raises, or a false result, is retried until the time is over."""
-    deadline = time.monotonic() + timeout_s
-    last: object = None
-    while True:
-        try:
-            found = check()
-            if found:
-                return found
-            last = found
-        except Exception as error:
-            last = error
-        if time.monotonic() > deadline:
-            raise AssertionError(f"{what}: not within {timeout_s} s; last seen: {last!r}")
-        time.sleep(every_s)
 
 
 class Cluster:

@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 
 
 def node_options(directory: Path) -> tuple[str, ...]:
@@ -88,4 +88,4 @@ class Person:
         return self.get(f"/v1/executions/{execution['id']}/definition")["inputs"]
 
     def soon(self, path, field):
-        return eventually(lambda: self.get(path)[field], timeout_s=30, what=path)
+        return eventually(lambda: self.get(path)[field], what=path)

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 
 VAULT = shutil.which("vault")
 
@@ -49,9 +49,7 @@ def vault(directory: Path) -> Iterator[Vault]:
             [VAULT, "server", *options], stdout=out, stderr=out, env={"HOME": str(directory)}
         )
     try:
-        found = eventually(
-            lambda: re.search(r"Unseal Key: (\S+)\n", log.read_text()), timeout_s=60, what="Vault"
-        )
+        found = eventually(lambda: re.search(r"Unseal Key: (\S+)\n", log.read_text()), what="Vault")
         assert found is not None
         ca_file = directory / "vault-ca.pem"
         root = hvac.Client(f"https://{address}", token="root", verify=str(ca_file))

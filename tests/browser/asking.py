@@ -6,7 +6,7 @@ import struct
 import zlib
 from typing import Any, Final, NamedTuple
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 from thaiyyal import File
 from thaiyyal.client import SyncClient
 
@@ -73,4 +73,4 @@ def ask(client: SyncClient, **changes: Any) -> Asking:
         found = client.get(id)
         return str(found.node_results["mail"]) if found.status == "waiting" else ""
 
-    return Asking(id, eventually(link, timeout_s=30, what="it asks"))
+    return Asking(id, eventually(link, what="it asks"))

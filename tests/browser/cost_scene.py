@@ -9,8 +9,8 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node
+from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
 Json = dict[str, Any]
@@ -59,7 +59,7 @@ def token_of(served: NodeProcess, tenant: str, role: str) -> str:
 
 
 def _work(served: NodeProcess, back: int) -> None:
-    eventually(lambda: served.request("GET", "/v1/cost"), timeout_s=30, what="it counts")
+    eventually(lambda: served.request("GET", "/v1/cost"), what="it counts")
     for tenant, workflows in DAILY.items():
         with SyncClient(served.address, token=token_of(served, tenant, "author")) as client:
             for name, bought in workflows.items():

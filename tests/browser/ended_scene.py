@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from xml.sax.saxutils import quoteattr
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
 HOSTILE = '<img src=x onerror="alert(1)">'
@@ -83,4 +83,4 @@ def fill(client: SyncClient) -> None:
         found = client.analytics.sql("select count(*) from executions where workflow = 'order'")
         return found.rows[0][0] == 2 * EACH_VERSION
 
-    eventually(is_there, timeout_s=60, what="all orders in the tables")
+    eventually(is_there, what="all orders in the tables")

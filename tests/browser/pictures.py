@@ -25,8 +25,9 @@ from tests.browser.cost_scene import PRICES, oversize, running_out, spending
 from tests.browser.moment_scene import event_of, place_order
 from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
 from tests.browser.shop_scene import shop
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
+from tests.waiting import eventually
 
 SIZE = {"width": 1360, "height": 820}
 DAYS = 100  # some minutes, so that the figures of the last hour have something to show

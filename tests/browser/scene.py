@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 from thaiyyal.access import Role
 from thaiyyal.client import Execution, Start, SyncClient
 from thaiyyal.errors import WaitsForAgreement
@@ -204,14 +204,14 @@ def fill(client: SyncClient, carrier_url: str) -> dict[str, Execution]:
     def is_open() -> bool:
         return any(breaker["state"] == "open" for breaker in client.breakers())
 
-    eventually(is_open, timeout_s=30, what="an open breaker")
+    eventually(is_open, what="an open breaker")
     stuck["breaker"] = client.start(workflow_id="shipping", inputs={"parcel": 99})
     for code, execution in stuck.items():
 
         def is_there(code: str = code, id: str = execution.id) -> bool:
             return any(reason["code"] == code for reason in client.why(id)["reasons"])
 
-        eventually(is_there, timeout_s=30, what=f"an execution that waits for: {code}")
+        eventually(is_there, what=f"an execution that waits for: {code}")
     return stuck
 
 
@@ -247,7 +247,7 @@ def plan(client: SyncClient) -> None:
     def is_done() -> bool:
         return all(backfill.status == "done" for backfill in client.schedules.backfills("daily-report"))
 
-    eventually(is_done, timeout_s=60, what="a report of each day")
+    eventually(is_done, what="a report of each day")
 
 
 RULES = """\

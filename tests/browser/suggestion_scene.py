@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from itertools import pairwise
 from typing import Any
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
 OPTIONS = ("--load", "tests.browser.suggestion_steps")
@@ -66,6 +66,5 @@ def wait_for_rows(client: SyncClient, count: int) -> None:
     """Until the tables have so many executions."""
     eventually(
         lambda: client.analytics.sql("select count(*) from executions").rows[0][0] >= count,
-        timeout_s=120,
         what="all executions in the tables",
     )

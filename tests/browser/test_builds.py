@@ -18,8 +18,8 @@ from playwright.sync_api import Page, expect
 from tests.browser.conftest import Scene
 from tests.browser.drawing import last_run, result_of, step_on
 from tests.browser.hands import Keys, Mouse
-from tests.cluster_process import eventually
 from tests.ledger import Attempt, Behaviour, Ledger, ledger
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -123,7 +123,7 @@ def test_a_shops_web_hook_with_a_check_and_an_approval(editor: Page, service: Le
     answer(hand, "Refund 450 to Bob?")
     hand.write("Paid", "400")
     hand.press("Approve")
-    eventually(lambda: len(service.attempts) == 2, timeout_s=30, what="the refund")
+    eventually(lambda: len(service.attempts) == 2, what="the refund")
     assert [one.body for one in service.attempts] == [
         {"to": "Ann", "amount": 20},
         {"to": "Bob", "amount": 400},
@@ -162,7 +162,7 @@ def test_a_nightly_report_from_a_csv(editor: Page, studio: Scene, tmp_path: Path
         hand.press("Run it")
         with studio.cluster.client() as client:
             assert client.schedules.get("each-night").definition["when"]["cron"] == "0 2 * * *"
-            [line] = eventually(lambda: client.schedules.log("each-night")[0], timeout_s=30, what="its run")
+            [line] = eventually(lambda: client.schedules.log("each-night")[0], what="its run")
             assert client.wait(line.execution_id).final_output.splitlines() == [
                 "city,sum",
                 "Köln,12.75",
@@ -211,7 +211,7 @@ def test_a_long_wait_with_a_reminder(editor: Page, service: Ledger) -> None:
     hand.add("expression", "expression", "signed", behind="approved")
     hand.write("expression *", '"signed: " + input.comment')
     run(hand)
-    eventually(lambda: len(service.attempts) >= 2, timeout_s=30, what="two reminders")
+    eventually(lambda: len(service.attempts) >= 2, what="two reminders")
     assert [one.body["text"] for one in service.attempts[:2]] == [
         "Reminder 1: Sign the contract?",
         "Reminder 2: Sign the contract?",

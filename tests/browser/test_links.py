@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.browser.conftest import Scene
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 expect = playwright.expect
@@ -29,7 +29,7 @@ def test_a_decision_is_made_with_a_comment_and_only_once(scene: Scene, stranger:
             found = client.get(id)
             return str(found.node_results["mail"]) if found.status == "waiting" else ""
 
-        mailed = eventually(address, timeout_s=30, what="it waits")
+        mailed = eventually(address, what="it waits")
         stranger.goto(mailed)
         expect(stranger.get_by_role("heading")).to_have_text("Your decision")
         assert client.get(id).status == "waiting"

@@ -15,8 +15,8 @@ from tests.browser.drawing import choose, open_drawing, panel, press, step_on
 from tests.browser.hands import Keys
 from tests.browser.people import People, payout, running_people
 from tests.browser.test_drafts import is_accessible, numbers, value
-from tests.cluster_process import eventually
 from tests.ledger import Behaviour, ledger
+from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
 pytestmark = pytest.mark.timeout(180)
@@ -322,7 +322,7 @@ def test_a_migration_proposes_no_version_that_was_turned_back_and_can_be_stopped
         people.client.releases.rollback("order")
         page = at(people, "otto", "workflows/order")
         people.client.start(workflow_id="order")
-        eventually(lambda: sink.attempts, timeout_s=30, what="the write")
+        eventually(lambda: sink.attempts, what="the write")
         press(page, "Move executions…")
         expect(page.get_by_role("button", name="Dry run")).to_be_disabled()
         page.get_by_label("To", exact=True).select_option("2")

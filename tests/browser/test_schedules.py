@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.browser.conftest import Scene, login
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
@@ -50,7 +50,7 @@ def test_a_skipped_day_says_why_and_a_backfill_runs_the_days_before(page: Page, 
     times = [time.strftime("%Y-%m-%dT%H:%M:%S") for time in (*past, now + timedelta(seconds=3))]
     put(client, "stock-taking", when={"at": times})
     client.schedules.pause("stock-taking", reason="the shop moves")
-    [decision] = eventually(lambda: client.schedules.log("stock-taking")[0], timeout_s=20, what="a decision")
+    [decision] = eventually(lambda: client.schedules.log("stock-taking")[0], what="a decision")
     day = datetime.fromisoformat(decision.time)
 
     page.get_by_role("link", name="Schedules").click()

@@ -18,7 +18,8 @@ from tests.browser.ended_scene import HOSTILE
 from tests.browser.hands import Keys, Mouse
 from tests.browser.sight import WIDE, fact, look, rows
 from tests.browser.suggestion_scene import OPTIONS, parcel, report, start, wait_for_rows
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
@@ -66,7 +67,7 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
             assert len(found["suggestions"]) == 2, found
             return True
 
-        eventually(has_found_both, timeout_s=120, what="the suggestions")
+        eventually(has_found_both, what="the suggestions")
         yield Planted(cluster.leader().address, client)
 
 
@@ -208,7 +209,7 @@ def test_a_change_that_keeps_its_promise_says_what_it_has_brought(visit: Visit, 
         start(client, "letter", HISTORIES["letter"][:6])
         return client.optimizing.suggestions("letter")["trying"] is None
 
-    eventually(is_over, timeout_s=120, every_s=1, what="the end of the release")
+    eventually(is_over, every_s=1, what="the end of the release")
     expect(earlier(page)).to_contain_text(re.compile("kept1 address.+attempts of address 3 → 1"))
     expect(earlier(page)).to_contain_text("retries: 1 of 1 promise kept")
     earlier(page).get_by_role("link", name="version 2").click()
@@ -235,7 +236,7 @@ def test_an_execution_says_when_it_will_end_and_which_step_takes_unusually_long(
 ) -> None:
     client = planted.client
     pausing = client.start(workflow_id="report", inputs={"pause": "15m"})
-    eventually(lambda: client.get(pausing.id).expected_end, timeout_s=60, what="an expected end")
+    eventually(lambda: client.get(pausing.id).expected_end, what="an expected end")
     page = visit(f"executions/{pausing.id}")
     expect(fact(page, "Expected end")).to_have_text(re.compile(r"\d\d:\d\d.* to .*\d\d:\d\d"))
     client.cancel(pausing.id)

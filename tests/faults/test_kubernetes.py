@@ -17,9 +17,9 @@ from urllib.request import Request, urlopen
 import pytest
 import yaml
 
-from tests.cluster_process import eventually
 from tests.node_process import ROOT
 from tests.pods import Pod
+from tests.waiting import eventually
 
 KUBERNETES = ROOT / "deploy" / "kubernetes"
 NAMESPACE = "thaiyyal"
@@ -105,7 +105,6 @@ class Pods:
             pod = self.pods[name]
             eventually(
                 lambda name=name, pod=pod: not pod.runs or self.is_ready(name, template),
-                timeout_s=60,
                 what=f"{name} is ready",
             )
             assert pod.runs, pod.log()
@@ -140,7 +139,7 @@ class Pods:
             view = self.cluster()
             return bool(view["voters"] == view["voters_live"] == count)
 
-        eventually(formed, timeout_s=60, what=f"{count} voters are up")
+        eventually(formed, what=f"{count} voters are up")
 
 
 @pytest.fixture
@@ -209,6 +208,5 @@ def test_pods_found_a_cluster_join_it_and_find_each_other_at_new_addresses(pods:
     for name in names[1:]:
         eventually(
             lambda name=name: pods.scaled(name, token) >= 0,
-            timeout_s=60,
             what=f"{name} tells KEDA a number under the name of the service",
         )

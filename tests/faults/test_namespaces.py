@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 LEAVES = {"nodes": [{"id": "a", "type": "leaves_children"}], "edges": []}
 

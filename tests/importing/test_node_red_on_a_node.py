@@ -8,10 +8,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.importing.node_red_flows import function, inject, node, rule
 from tests.packages.servers.mqtt import MISSING, Mosquitto
 from tests.packages.test_manuals_on_a_node import user  # noqa: F401 - a fixture
+from tests.waiting import eventually
 
 pytestmark = [
     pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1"),
@@ -43,11 +43,7 @@ def test_messages_of_one_workflow_are_added_up_by_another_and_a_hook_tells_the_s
         for id in ("tank-fill", "tank-level", "tank-sum"):
             user.command(f"workflows register {tmp_path}/{id}.json")
             user.command(f"schedules put {id} {tmp_path}/{id}.schedule.json")
-        eventually(
-            lambda: "reading" in repr(user.client.schedules.get("tank-level")),
-            timeout_s=60,
-            what="the trigger",
-        )
+        eventually(lambda: "reading" in repr(user.client.schedules.get("tank-level")), what="the trigger")
         user.client.run(json.loads((tmp_path / "tank-fill.json").read_text()))
         hook = user.node.address + user.client.schedules.get("tank-sum").address
 
@@ -55,5 +51,5 @@ def test_messages_of_one_workflow_are_added_up_by_another_and_a_hook_tells_the_s
             with urlopen(Request(hook, b'{"unit": " l"}', {"Content-Type": "application/json"})) as answer:
                 return answer.read()
 
-        eventually(lambda: said() == b"5 l", timeout_s=120, what="the sum")
+        eventually(lambda: said() == b"5 l", what="the sum")
         user.client.schedules.delete("tank-level")

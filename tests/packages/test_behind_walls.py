@@ -8,7 +8,6 @@ from functools import partial
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.door_rig import one_step, put_rules, run
 from tests.features.connections.rig import key_file
 from tests.node_process import node
@@ -16,6 +15,7 @@ from tests.packages.folders import wheels_of
 from tests.packages.servers import kafka, mqtt, rabbitmq
 from tests.packages.test_kills import SOAK, Source, queue, schedule, table, topic, wait_for
 from tests.postgres import POSTGRES
+from tests.waiting import eventually
 from tests.walls import needs_walls
 
 pytestmark = needs_walls
@@ -69,7 +69,6 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
         put_rules(served, rule.replace("principal", f'principal in Workflow::"to-{name}"'))
         eventually(
             lambda: "no rule permits it" in str(client.schedules.get(name).trigger.last_error),
-            timeout_s=30,
             what="its refusal",
         )
         client.schedules.pause(name)

@@ -20,10 +20,11 @@ import psycopg
 import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.packages.nodes import ECHO, nodes_with
 from tests.packages.servers import kafka, rabbitmq
 from tests.postgres import POSTGRES, postgres
+from tests.waiting import eventually
 from thaiyyal import Client, SyncClient
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -143,7 +144,7 @@ def wait_for(
         assert any(each.node for each in seen.partitions), str(seen)
         return seen
 
-    return eventually(look, timeout_s=120, what=f"{count} messages", every_s=every_s)
+    return eventually(look, what=f"{count} messages", every_s=every_s)
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 from imapclient import IMAPClient
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import run_cli
 from tests.packages import PACKAGES
 from tests.packages.folders import wheels_of
@@ -25,6 +25,7 @@ from tests.packages.servers.scripted import scripted
 from tests.packages.servers.ssh import openssh
 from tests.packages.sql_cases import until
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, s3_store, signed
+from tests.waiting import eventually
 from thaiyyal import ExecutionFailed, File
 from thaiyyal_kit.files import file_bytes_max
 
@@ -68,7 +69,7 @@ class User:
         file = self.folder / "schedule.json"
         file.write_text(json.dumps(schedule | {"when": schedule["when"] | {"begin": "earliest"}}))
         self.command(f"schedules put new {file}")
-        eventually(holds, timeout_s=60, what="the effect of the execution")
+        eventually(holds, what="the effect of the execution")
         self.client.schedules.delete("new")
 
 

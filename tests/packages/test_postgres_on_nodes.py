@@ -11,13 +11,14 @@ import psycopg
 import pytest
 
 from tests import forks
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import run_cli
 from tests.packages import PACKAGES
 from tests.packages.folders import wheels_of
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.losing import losing
 from tests.postgres import POSTGRES, postgres
+from tests.waiting import eventually
 from thaiyyal import Client
 
 pytestmark = pytest.mark.skipif(POSTGRES is None, reason="needs PostgreSQL (Debian: postgresql)")
@@ -106,9 +107,7 @@ def test_a_new_row_starts_an_execution(cluster, shop, tmp_path):
     )
     command(cluster, f"schedules put orders {tmp_path}/orders.json")
     seen = "select order_id from lines where item = 'new' order by id"
-    eventually(
-        lambda: shop.execute(seen).fetchall() == [(first,), (first + 1,)], timeout_s=60, what="two lines"
-    )
+    eventually(lambda: shop.execute(seen).fetchall() == [(first,), (first + 1,)], what="two lines")
 
 
 async def test_a_write_that_is_lost_with_its_node_after_the_commit_is_repeated_and_its_row_is_there_once(

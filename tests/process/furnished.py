@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Any
 
 from tests import login
-from tests.cluster_process import eventually
 from tests.features.templates.to_be_used import greeting, values_of, written
 from tests.marked import flow, node_options, step
 from tests.node_process import node
 from tests.process.two_ways import Answer, Asker, Json, Wire
 from tests.ssh_keys import strings
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 
 BY_ROUTES, BY_FIELDS = TENANTS = ("north", "south")
@@ -163,7 +163,7 @@ class Story:
             assert holds(found), found
             return found
 
-        return eventually(check, timeout_s=30, what=target, every_s=0.01)
+        return eventually(check, what=target, every_s=0.01)
 
     def settled(self, id: str, *statuses: str) -> str:
         self.until(f"/v1/executions/{id}", lambda found: found["status"] in statuses)

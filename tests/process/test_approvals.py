@@ -13,8 +13,9 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 from thaiyyal.access import ApiToken
 from thaiyyal.client import ApiError, SyncClient
 
@@ -107,7 +108,7 @@ def follower(cluster: Cluster) -> NodeProcess:
 def waiting(client: SyncClient, workflow: Any = EXPENSE, **inputs: Any) -> str:
     """An execution that waits for its approval."""
     id = client.start(workflow, inputs={"boss": "ann", "deputy": DEPUTY, **inputs}).id
-    eventually(lambda: reason(client, id), timeout_s=30, what="it waits")
+    eventually(lambda: reason(client, id), what="it waits")
     return id
 
 
@@ -162,8 +163,8 @@ def test_a_decision_counts_once_through_the_loss_of_the_leader(
         addresses = [node.address for node in cluster.nodes.values()]
         with SyncClient(addresses, token=tokens["ann"].text) as ann:
             ann.signal(id, NAME, {"approved": True}, key="once")
-            eventually(lambda: client.get(id).steps_done == 1, timeout_s=30, what="one has decided")
-            eventually(lambda: reason(client, id), timeout_s=30, what="the other one waits")
+            eventually(lambda: client.get(id).steps_done == 1, what="one has decided")
+            eventually(lambda: reason(client, id), what="the other one waits")
             leader = cluster.leader()
             leader.kill()
             assert ann.signal(id, NAME, {"approved": True}, key="once").status == "waiting"
@@ -266,9 +267,9 @@ def test_a_question_reminds_and_is_answered_with_a_file_through_the_loss_of_the_
 
     leader = cluster.leader()
     leader.kill()
-    eventually(lambda: ask(guest, "GET", at)[0] == 200, timeout_s=30, what="another one leads")
+    eventually(lambda: ask(guest, "GET", at)[0] == 200, what="another one leads")
     before = reminders()
-    eventually(lambda: reminders() > before + 1, timeout_s=30, what="the new leader reminds")
+    eventually(lambda: reminders() > before + 1, what="the new leader reminds")
     seen = ask(guest, "GET", at)[1]
     assert (seen["title"], seen["approvers"]) == (f"Pay {DEPUTY}?", ["ann", DEPUTY, "gus"])
     assert [one["text"] for one in seen["talk"] if one["by"]] == [DEPUTY, f"Who is {DEPUTY}?", DEPUTY]

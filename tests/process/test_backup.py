@@ -14,8 +14,9 @@ from typing import Any
 import aiohttp
 
 from tests import login
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import ROOT, NodeProcess, node, run_cli
+from tests.waiting import eventually
 
 LOAD_S = 1.0  # before the backup, and again after it has begun
 BATCH = 20
@@ -173,7 +174,6 @@ def test_one_voter_of_three_goes_on_alone_and_the_old_ones_cannot_touch_it(tmp_p
         ]
         eventually(
             lambda: len({cluster.view(n)["applied_index"] for n in cluster.alive()}) == 1,
-            timeout_s=20,
             what="all voters at the same entry",
         )
         old_cluster = cluster.view()["cluster_id"]
@@ -198,11 +198,7 @@ def test_one_voter_of_three_goes_on_alone_and_the_old_ones_cannot_touch_it(tmp_p
                 voter.launch()
             for voter in old:
                 voter.address = voter.wait_event("node.ready")["api"]
-            eventually(
-                lambda: cluster.view(cluster.nodes["v0"])["leader_id"],
-                timeout_s=30,
-                what="the old ones elect",
-            )
+            eventually(lambda: cluster.view(cluster.nodes["v0"])["leader_id"], what="the old ones elect")
             assert cluster.view(cluster.nodes["v0"])["cluster_id"] == old_cluster
             written = alone.request("POST", "/v1/executions", {"workflow": quick, "wait_s": 20})["id"]
             after = cluster.view(alone)

@@ -15,10 +15,11 @@ from node.coordinator.state.key_rows import KeyRow, decode_row
 from node.coordinator.state.store.sqlite import open_reader
 from node.features.backup.format import BACKUP, KEYS, Decoder
 from raft.journal_format import end_of_content
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.backup.test_keys import unpacked
 from tests.marked import Person, flow, node_options, step
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 from thaiyyal import Client
 
 pytestmark = pytest.mark.timeout(300)
@@ -58,7 +59,7 @@ def index_of(directory: Path) -> list[tuple[bytes, bytes]]:
 
 def erase(admin: Person, subject: str) -> None:
     id = admin.post("/v1/data/erasures", subject=subject, why="asked", now=True)["id"]
-    eventually(lambda: admin.get(f"/v1/data/erasures/{id}")["status"] == "done", timeout_s=90, what="erased")
+    eventually(lambda: admin.get(f"/v1/data/erasures/{id}")["status"] == "done", what="erased")
 
 
 def command(*arguments: object, **more):

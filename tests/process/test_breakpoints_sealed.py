@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.ledger import ledger
 from tests.marks_rig import options, person, register, run, step
 from tests.node_process import node as running
+from tests.waiting import eventually
 
 IBAN = "DE02120300000000202051"
 
@@ -51,7 +51,7 @@ def held(node, breakpoint, count=1):
         found = node.request("GET", breakpoint)["held"]
         return found if len(found) >= count else None
 
-    return eventually(look, timeout_s=30, what="it is held")[-1]["execution_id"]
+    return eventually(look, what="it is held")[-1]["execution_id"]
 
 
 def stored(node) -> bytes:

@@ -15,9 +15,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.issuer import Issuer, running_issuer
 from tests.node_process import run_cli
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -198,7 +199,7 @@ def test_an_approval_is_decided_by_two_of_its_approvers(office: Office) -> None:
     step = {"id": "boss", "type": "approval", "data": {"approvers": ["ann", "bob", "cy"], "needed": 2}}
     with office.cluster.client() as client:
         id = client.start({"language": 2, "nodes": [step]}).id
-        eventually(lambda: client.get(id).status == "waiting", timeout_s=20, what="the approval")
+        eventually(lambda: client.get(id).status == "waiting", what="the approval")
         assert office.types("ann", "decisions").out.startswith(f"{id}/boss\t")
         agree = f"decisions agree {id}/boss"
         assert office.types("eve", agree).status == 4

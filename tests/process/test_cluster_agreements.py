@@ -11,11 +11,12 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.issuer import Issuer, running_issuer
 from tests.node_process import NodeProcess
 from tests.process.test_cluster_packages import source
 from tests.process.test_cluster_rules import Person, workflow
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal import SyncClient
 from thaiyyal.held import WaitsForAgreement
@@ -111,11 +112,7 @@ def test_a_removal_that_waits_is_void_when_its_name_has_come_to_mean_another_ver
         _, waits = junior.ask(node, "DELETE", path)
         assert client.get_workflow("desk@1").version == 1
         agree(node, finance, waits)
-        eventually(
-            lambda: "my-desk" not in [each.name for each in client.packages.list()],
-            timeout_s=20,
-            what="it goes",
-        )
+        eventually(lambda: "my-desk" not in [each.name for each in client.packages.list()], what="it goes")
 
 
 def test_a_secret_is_put_when_it_is_sent_again_and_is_on_no_disk_before(
@@ -255,7 +252,7 @@ def test_who_has_lost_a_group_or_every_role_is_known_so_to_the_next_leader(
         moved, index = Person(issuer, name), applied()
         moved.token = issuer.token(name, *groups, iat=later)
         assert moved.ask(worker, "GET", "/v1/whoami")[0] == status
-        eventually(lambda index=index: applied() > index, timeout_s=20, what="that the log has it")
+        eventually(lambda index=index: applied() > index, what="that the log has it")
     assert flo.ask(cluster.leader(), "GET", "/v1/whoami")[0] == 200, "her old token brings nothing back"
     cluster.leader().kill()
     fay = Person(issuer, "fay", "finance")

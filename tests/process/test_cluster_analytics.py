@@ -10,9 +10,10 @@ import signal
 import pytest
 
 from tests.cluster_load import Load, check_logs, kill, restart
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.analytics.hands import ask, processes, rows
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from thaiyyal import Start
 
 pytestmark = pytest.mark.timeout(900)
@@ -58,7 +59,7 @@ def agreed(cluster, executions):
         is_same = all(each == (found[0][0], []) for each in found)
         return answers if is_same and found[0][0][0][0] == executions else None
 
-    return eventually(same, timeout_s=30, what="the same tables everywhere", every_s=0.5)
+    return eventually(same, what="the same tables everywhere", every_s=0.5)
 
 
 def test_after_kills_of_nodes_and_keepers_all_tables_agree_with_each_other_and_with_the_usage(tmp_path):

@@ -23,11 +23,12 @@ from botocore.exceptions import ClientError
 from node.coordinator.audit_log.packing import HERE_MAX
 from node.features.audit.shelves import shelf_at
 from tests import s3_store
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, node, run_cli
 from tests.seeds import fresh_seed
 from tests.small_disk import fill, mounted
 from tests.time_authority import TimeAuthority
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start, SyncClient
 
 pytestmark = pytest.mark.timeout(600)
@@ -83,7 +84,7 @@ def settled(client: SyncClient) -> Any:
             else None
         )
 
-    return eventually(look, timeout_s=90, what="all is archived and stamped", every_s=0.2)
+    return eventually(look, what="all is archived and stamped", every_s=0.2)
 
 
 def judged(archive: Path, *options: object) -> Any:
@@ -125,7 +126,7 @@ def test_no_segment_is_missing_or_written_twice_after_changes_of_leader(tmp_path
             found = [each for page in pages for each in page["Versions"]]
             return found if sum(each["Key"].endswith(".tsr") for each in found) >= last["number"] else None
 
-        versions = eventually(written, timeout_s=30, what="the last stamp", every_s=0.3)
+        versions = eventually(written, what="the last stamp", every_s=0.3)
         assert max(Counter(each["Key"] for each in versions).values()) == 1
         for each in versions:
             (tmp_path / each["Key"]).parent.mkdir(parents=True, exist_ok=True)
@@ -168,12 +169,7 @@ def check_bucket(store: Any, address: str) -> None:
 
 def kill_while_it_archives(cluster: Cluster, client: SyncClient, rng: random.Random) -> None:
     leader, wanted = cluster.leader(), client.audit.status()["archive"]["segments"] + rng.randint(1, 4)
-    eventually(
-        lambda: client.audit.status()["archive"]["segments"] >= wanted,
-        timeout_s=60,
-        what="segments",
-        every_s=0.01,
-    )
+    eventually(lambda: client.audit.status()["archive"]["segments"] >= wanted, what="segments", every_s=0.01)
     leader.kill()
     cluster.leader()
     leader.start()
@@ -184,7 +180,7 @@ def test_a_backup_names_segments_and_has_them_when_asked(tmp_path: Path) -> None
     with node(tmp_path / "data", "--slots", "1") as first, first.client() as client:
         started = start_some(client, 30)
         sealed = client.audit.seal()["last"]
-        eventually(lambda: rows_in(first) < 30, timeout_s=20, what="the rows are in their segment")
+        eventually(lambda: rows_in(first) < 30, what="the rows are in their segment")
         plain = run_cli("backup", str(tmp_path / "plain"), node=first)
         whole = run_cli("backup", str(tmp_path / "whole"), "--with-audit", node=first)
     assert f"{sealed} records of the audit log" in plain.stderr
@@ -197,9 +193,7 @@ def test_a_backup_names_segments_and_has_them_when_asked(tmp_path: Path) -> None
     with node(tmp_path / "of-whole", "--slots", "1") as restored, restored.client() as client:
         assert [each["target"] for each in all_records(client, action="startExecution")] == started
     with node(tmp_path / "of-plain", "--slots", "1") as restored, restored.client() as client:
-        eventually(
-            lambda: client.audit.status()["gone"] == [[1, sealed]], timeout_s=20, what="it says what is gone"
-        )
+        eventually(lambda: client.audit.status()["gone"] == [[1, sealed]], what="it says what is gone")
         assert all_records(client, action="dropAuditRecords")[0]["target"] == f"1-{sealed}"
 
 

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.cluster_load import kill, restart
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
+from tests.waiting import eventually
 from thaiyyal.client import Execution, Start
 
 OPTIONS = (
@@ -32,7 +33,7 @@ def test_what_goes_to_a_service_that_is_down_is_held_and_carried_out_when_it_is_
             def opened() -> str | None:
                 return next((str(b["id"]) for b in client.breakers() if b["state"] == "open"), None)
 
-            id = eventually(opened, timeout_s=20, what="an open breaker")
+            id = eventually(opened, what="an open breaker")
             answers = client.batch([Start(workflow=workflow, inputs={"n": n}) for n in range(100, 130)])
             views = [answer for answer in answers if isinstance(answer, Execution)]
             assert len(views) == 30
@@ -40,14 +41,14 @@ def test_what_goes_to_a_service_that_is_down_is_held_and_carried_out_when_it_is_
             def held() -> int:
                 return next(int(b["parked"]) for b in client.breakers() if b["id"] == id)
 
-            eventually(lambda: held() >= 29, timeout_s=20, what="that all is held")
+            eventually(lambda: held() >= 29, what="that all is held")
             why = client.why(views[-1].id)
             assert why["reasons"][0]["code"] == "breaker"
             assert "127.0.0.1:" in why["reasons"][0]["text"]
 
             name = cluster.leader().data_dir.name
             kill(cluster, name)
-            assert eventually(lambda: held() >= 20, timeout_s=30, what="the breaker at the new leader")
+            assert eventually(lambda: held() >= 20, what="the breaker at the new leader")
             sink.behave = lambda _: Behaviour()
             ended = [client.wait(view.id, timeout_s=90) for view in views]
             restart(cluster, name)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.ledger import ledger
 from tests.marked import flow, step
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost")
@@ -32,12 +33,10 @@ def test_a_held_write_outlives_leader_and_worker_and_is_sent_once_and_an_expired
 
         big = client.breakpoints.add(workflow, "charge", when="input.total > 1000").id
         held = client.start(workflow_id=workflow, inputs={"total": 1200}).id
-        eventually(lambda: holds(big), timeout_s=30, what="it is held")
+        eventually(lambda: holds(big), what="it is held")
         short = client.breakpoints.add(workflow, "charge", when="input.total < 10", for_s=4).id
         late = client.start(workflow_id=workflow, inputs={"total": 5}).id
-        eventually(
-            lambda: client.breakpoints.extend(short, for_s=4).held, timeout_s=30, what="the other one is held"
-        )
+        eventually(lambda: client.breakpoints.extend(short, for_s=4).held, what="the other one is held")
 
         kill(cluster, leader.data_dir.name)
         for id in others:

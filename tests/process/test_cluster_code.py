@@ -11,7 +11,8 @@ import pytest
 
 from cli.on_nodes import with_node_labels
 from tests.cluster_load import check_engines
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
+from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
 pytestmark = pytest.mark.timeout(240)
@@ -53,7 +54,7 @@ def test_each_version_runs_with_its_own_code_whichever_the_leader_has(tmp_path: 
         assert client.run(order(42, "gross", "mail", level=1)).final_output == "42: 5 by mail"
 
         client.cluster.transfer_leadership(cluster.ids["v1"])
-        eventually(lambda: cluster.leader() is cluster.nodes["v1"], timeout_s=30, what="new code leads")
+        eventually(lambda: cluster.leader() is cluster.nodes["v1"], what="new code leads")
         for old in (waiting, client.start(workflow_id="order", version=1)):
             client.signal(old.id, "go")
             assert client.wait(old.id).final_output == "41: 5 by fax"

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Attempt, Behaviour, Ledger, ledger
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from thaiyyal.client import Start
 from thaiyyal.letters import LetterChanges
 
@@ -74,7 +75,6 @@ def make_dead(cluster: Cluster, sink: Ledger, name: str, count: int) -> dict[str
             begun[answer.id] = n
         eventually(
             lambda: client.dead_letters.redrive_all(workflow=name, dry_run=True).matched == count,
-            timeout_s=60,
             what="all are dead letters",
         )
     return begun
@@ -98,7 +98,7 @@ def test_letters_survive_the_leader_and_are_redriven_once_through_the_loss_of_th
     assert after == before
     assert group.count == COUNT
     restart(cluster, first)
-    eventually(lambda: cluster.view()["voters_live"] == 3, timeout_s=60, what="three voters again")
+    eventually(lambda: cluster.view()["voters_live"] == 3, what="three voters again")
 
     sink.behave = lambda attempt: Behaviour()
     asked = len(sink.of("shop"))
@@ -112,7 +112,7 @@ def test_letters_survive_the_leader_and_are_redriven_once_through_the_loss_of_th
     second = cluster.leader().data_dir.name
     redriving = threading.Thread(target=redrive)
     redriving.start()
-    eventually(lambda: len(sink.of("shop")) > asked + 5, timeout_s=60, what="some are paid", every_s=0.005)
+    eventually(lambda: len(sink.of("shop")) > asked + 5, what="some are paid", every_s=0.005)
     kill(cluster, second)
     redriving.join(120)
     assert len(changes) == 1, "the change of many was finished at the next leader"
@@ -130,7 +130,7 @@ def test_letters_survive_the_leader_and_are_redriven_once_through_the_loss_of_th
                 )
             return all(client.get(id).status == "completed" for id in begun)
 
-        eventually(settled, timeout_s=90, what="all have ended", every_s=0.5)
+        eventually(settled, what="all have ended", every_s=0.5)
         for id, n in begun.items():
             assert client.get(id).final_output == n * 2
     keys = Counter(attempt.key for attempt in sink.of("shop"))
@@ -138,7 +138,7 @@ def test_letters_survive_the_leader_and_are_redriven_once_through_the_loss_of_th
     assert {key.partition(":pay")[2] for key in keys} <= {"", ":r1"}, "no letter was taken twice"
     assert max(sink.effects("shop").values()) == 1
     restart(cluster, second)
-    eventually(lambda: cluster.view()["voters_live"] == 3, timeout_s=60, what="three voters again")
+    eventually(lambda: cluster.view()["voters_live"] == 3, what="three voters again")
     for node in cluster.alive():  # every replica has the same
         stats = node.request("GET", "/v1/status")["engine"]["dead_letters"]
         assert (stats["waiting"], stats["made_total"]) == (

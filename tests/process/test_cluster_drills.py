@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.regions_rig import Node, Rig, regions
+from tests.waiting import eventually
 from thaiyyal.client import ClientError
 from thaiyyal.regions import Drill
 
@@ -74,7 +74,7 @@ def paying(
     for payer in payers:
         payer.start()
     try:
-        eventually(lambda: len(sink.of(name)) >= 3, timeout_s=30, what="payments flow")
+        eventually(lambda: len(sink.of(name)) >= 3, what="payments flow")
         yield
         assert all(payer.is_alive() for payer in payers), "a start has failed for good"
     finally:
@@ -103,7 +103,7 @@ def drill_when(rig: Rig, at: Node, is_so: Callable[[Drill], object]) -> Drill:
             return bool(found and is_so(found[0]))
 
         try:
-            eventually(look, timeout_s=120, what="the drill moves on")
+            eventually(look, what="the drill moves on")
         finally:
             print(found and (found[0].phase, found[0].outcome, found[0].detail))
     return found[0]
@@ -123,7 +123,7 @@ def lead_from(rig: Rig, node: Node) -> None:
             rig.leader().ask("POST", "/v1/cluster/leadership", {"to": node.id})
         return rig.leader() is node and all(status == "up" for _, status in standing(rig).values())
 
-    eventually(leads, timeout_s=60, what="the leader moves")
+    eventually(leads, what="the leader moves")
 
 
 def test_the_drill_of_the_leaders_region_reports_its_pause_leaves_no_write_in_doubt_and_all_is_as_before(
@@ -196,7 +196,6 @@ def test_in_a_drill_reads_are_repeated_nodes_that_restart_or_join_fall_silent_an
             wanted = 1 if node is joined else silent.log_path.read_text().count('"drill.silent"') + 1
             eventually(
                 lambda node=node, wanted=wanted: node.log_path.read_text().count('"drill.silent"') == wanted,
-                timeout_s=60,
                 what="it is told too",
             )
         client.regions.end_drill("us-east")
@@ -233,7 +232,7 @@ def test_a_drill_whose_leader_is_killed_while_it_is_prepared_reaches_its_end(
     sink.behave = lambda attempt: Behaviour(delay_s=8.0 if attempt.name == name else 0.0)
     with rig.client(leader) as client:
         client.start(payment(sink.url(name), region="us-east"), inputs={"n": 1})
-    eventually(lambda: sink.of(name), timeout_s=30, what="the write runs")
+    eventually(lambda: sink.of(name), what="the write runs")
     begin(rig, region, 10)
     assert drill_when(rig, leader, lambda drill: "step pay of" in drill.detail).phase == "preparing"
     leader.kill()
@@ -252,9 +251,9 @@ def test_a_drained_region_gives_up_the_leader_and_its_tasks_and_keeps_its_votes(
     with rig.client(other, attempts_max=20) as client, paying(rig, sink, other, where=("us-east",)):
         client.regions.drain("eu-west")
         waiting = client.start(payment(sink.url(name), region="eu-west"), inputs={"n": 1}).id
-        eventually(lambda: client.regions.drain("eu-west").drained, timeout_s=60, what="it is drained")
+        eventually(lambda: client.regions.drain("eu-west").drained, what="it is drained")
         assert rig.leader().region == "us-east"
-        eventually(lambda: client.regions.drain("eu-west").steps_waiting == 1, timeout_s=30, what="one waits")
+        eventually(lambda: client.regions.drain("eu-west").steps_waiting == 1, what="one waits")
         with pytest.raises(ClientError, match="the last region that can lead"):
             client.regions.drain("us-east")
         assert other.ask("GET", "/v1/cluster")["voters"] == voters

@@ -12,8 +12,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster_load import kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Attempt, Behaviour, Ledger, ledger
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Execution, Start
 
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
@@ -58,7 +59,7 @@ def test_no_key_is_over_its_maximum_while_the_leader_is_killed_and_no_slot_leaks
         cluster,
         [Start(workflow=workflow, inputs={"n": n, "account": "ab"[n % 2]}) for n in range(count)],
     )
-    eventually(lambda: len(sink.of("limited")) >= 8, timeout_s=30, what="the first calls")
+    eventually(lambda: len(sink.of("limited")) >= 8, what="the first calls")
     name = cluster.leader().data_dir.name
     kill(cluster, name)
     with cluster.client(**PATIENT) as client:
@@ -103,7 +104,7 @@ def test_a_slow_read_has_a_second_worker_and_usage_adds_up_although_the_leader_i
         assert len({attempt.key for attempt in requests(100)}) == 1
         assert len(requests(100)) == 2
         [last] = started(cluster, [Start(workflow_id="prices", inputs={"n": 101})])
-        eventually(lambda: len(requests(101)) == 2, timeout_s=30, what="a second request")
+        eventually(lambda: len(requests(101)) == 2, what="a second request")
         name = cluster.leader().data_dir.name
         kill(cluster, name)
         assert client.wait(last.id, timeout_s=60).status == "completed"
@@ -158,12 +159,12 @@ def test_workers_come_and_go_with_the_load_once_though_the_leader_is_killed(clus
     try:
         work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
         views = started(cluster, [Start(workflow=work) for _ in range(200)])
-        eventually(lambda: workers() == 3, timeout_s=60, what="three workers")
+        eventually(lambda: workers() == 3, what="three workers")
         name = cluster.leader().data_dir.name
         kill(cluster, name)
         with cluster.client(**PATIENT) as client:
             assert {client.wait(view.id, timeout_s=90).status for view in views} == {"completed"}
-        eventually(lambda: workers() == 1, timeout_s=60, what="one worker is left")
+        eventually(lambda: workers() == 1, what="one worker is left")
         restart(cluster, name)
     finally:
         scaling.terminate()

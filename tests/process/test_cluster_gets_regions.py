@@ -8,7 +8,7 @@ import pytest
 
 from node.coordinator.state.levels import REGIONS_LEVEL
 from tests.cluster_load import Load, check_logs
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.process.test_upgrade import (
     LONG_RUN,
     OPTIONS,
@@ -22,6 +22,7 @@ from tests.process.test_upgrade import (
     upgrade,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(480), LONG_RUN]
 
@@ -69,9 +70,7 @@ def test_it_works_meanwhile_and_a_witness_is_refused_until_the_last_node_is_upgr
         cluster.note("ap")
         assert level(witness)[0] >= REGIONS_LEVEL
         eventually(
-            lambda: witness.request("GET", "/v1/regions")["survives_any_loss"],
-            timeout_s=90,
-            what="any region may be lost",
+            lambda: witness.request("GET", "/v1/regions")["survives_any_loss"], what="any region may be lost"
         )
         check_logs(cluster)
     finally:

@@ -12,8 +12,9 @@ import pytest
 
 from node.features.analytics.goals.state import QUIET_S
 from node.features.analytics.goals.watching import LOOK_S
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(1200)
 in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="minutes of looks: THAIYYAL_SOAK=1")
@@ -81,7 +82,7 @@ def test_a_breach_that_was_decided_under_a_leader_that_dies_is_told_once(cluster
         goal = other.request("GET", "/v1/analytics/goals/order")
         return (goal["burning"], goal["standing"]["met"], goal["standing"]["failed"]) == (True, 2, 3)
 
-    eventually(standing, timeout_s=120, every_s=1.0, what="a burn, by two that are met and three that failed")
+    eventually(standing, every_s=1.0, what="a burn, by two that are met and three that failed")
     decided = breach_with("problem", other, "order")
     assert "'tell-order'" in decided["problem"]
     leader.kill()
@@ -101,9 +102,9 @@ def test_killing_who_has_just_decided_and_then_all_loses_no_start_and_doubles_no
         for node in down:
             node.launch()
         cluster.wait_formed(voters=3, up=3)
-        eventually(lambda: with_goal(cluster, name) or True, timeout_s=60, what="a goal")  # noqa: B023
+        eventually(lambda: with_goal(cluster, name) or True, what="a goal")  # noqa: B023
         make_fault(cluster, name)
-        [decider] = eventually(lambda: deciders(cluster, name), timeout_s=120, every_s=0.002, what="a burn")  # noqa: B023
+        [decider] = eventually(lambda: deciders(cluster, name), every_s=0.002, what="a burn")  # noqa: B023
         decider.kill()
         if name in ("second", "fourth"):
             for node in cluster.alive():
@@ -125,4 +126,4 @@ def test_a_breach_ends_after_its_quiet_time_and_the_next_is_told_again(cluster: 
     assert breach_with("until", worker, "twice", QUIET_S + 120)["since"] == first["since"]
     assert not worker.request("GET", "/v1/analytics/goals/twice")["burning"]
     divide(cluster, "twice", [0] * 20)
-    eventually(lambda: len(started(cluster, "twice")) == 2, timeout_s=120, every_s=1.0, what="another start")
+    eventually(lambda: len(started(cluster, "twice")) == 2, every_s=1.0, what="another start")

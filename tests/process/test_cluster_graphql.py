@@ -14,9 +14,10 @@ import aiohttp
 import pytest
 
 from tests.cluster_load import PATIENT, Load
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.features.graphql.hands import QUICK, SIGNALLED, Hands, process_of
 from tests.node_process import ROOT
+from tests.waiting import eventually
 from thaiyyal.client import Client, Start
 
 KILLS = 20 if os.environ.get("THAIYYAL_SOAK") else 5
@@ -113,7 +114,6 @@ async def test_a_cursor_from_before_the_leaders_start_is_served_by_the_others_an
         cluster.wait_formed(voters=3, up=4)
         eventually(
             lambda: me.node.request("POST", "/v1/cluster/leadership", {"to": cluster.ids[name]}),
-            timeout_s=20,
             what="it leads",
         )
         text = "subscription($after: String) { changes(after: $after) { missed executions { id } } }"
@@ -154,7 +154,7 @@ class Subscriber(threading.Thread):
 
     def goes_on(self) -> None:
         before = self.messages
-        eventually(lambda: self.troubles or self.messages > before + 1, timeout_s=60, what="messages")
+        eventually(lambda: self.troubles or self.messages > before + 1, what="messages")
         assert not self.troubles
 
 
@@ -168,13 +168,13 @@ def serving(cluster: Cluster):
                     return node
         return None
 
-    return eventually(lambda: asyncio.run(look()), timeout_s=30, what="a subscription")
+    return eventually(lambda: asyncio.run(look()), what="a subscription")
 
 
 def test_a_subscriber_loses_nothing_when_its_node_dies_and_then_the_leader(cluster: Cluster) -> None:
     subscriber = Subscriber(cluster)
     subscriber.start()
-    eventually(lambda: subscriber.messages, timeout_s=30, what="the first message")
+    eventually(lambda: subscriber.messages, what="the first message")
     load = Load(
         cluster,
         lambda n: Start(workflow_id="picture", idempotency_key=f"k{n}"),
@@ -208,7 +208,7 @@ def test_a_subscriber_loses_nothing_when_its_node_dies_and_then_the_leader(clust
                 }
         return found
 
-    eventually(lambda: subscriber.picture == listed(), timeout_s=60, what="the same picture", every_s=0.5)
+    eventually(lambda: subscriber.picture == listed(), what="the same picture", every_s=0.5)
     assert load.acknowledged.keys() <= subscriber.picture.keys()
     assert len(subscriber.picture) > 200
     assert not subscriber.troubles

@@ -18,8 +18,9 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import Load, check_audit, check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Attempt, Behaviour, Ledger, ledger
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -100,7 +101,7 @@ class Round:
     def wait_under_way(self) -> None:
         """Until a part has been started, and effects of all kinds are being sent."""
         self.load.wait_started(EXECUTIONS // 3)
-        eventually(lambda: self.sink.of(f"once-{self.first}"), timeout_s=60, what="effects")
+        eventually(lambda: self.sink.of(f"once-{self.first}"), what="effects")
 
     def check(self, *, lost_max: int) -> None:
         """All have ended, once; at most `lost_max` in doubt about the effect that may not be repeated."""

@@ -20,9 +20,10 @@ import pytest
 
 from tests import login
 from tests.cluster_load import Load, check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Ledger, ledger
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import RetrySettings, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -171,7 +172,7 @@ def test_a_drained_worker_gets_no_tasks_and_nothing_fails(cluster: Cluster, sink
         load.wait_started(10)
         with PlainClient(cluster.nodes["w0"]) as plain:
             client.cluster.drain(cluster.ids["w0"])
-            eventually(lambda: cluster.members()["w0"]["drained"], timeout_s=20, what="drained")
+            eventually(lambda: cluster.members()["w0"]["drained"], what="drained")
             for number in range(20):
                 ran = client.run(SUM, inputs={"n": number}, timeout_s=20).node_results["who"]
                 assert ran != cluster.nodes["w0"].pid
@@ -195,12 +196,7 @@ def test_a_drained_leader_hands_over_and_leaves_and_nothing_fails(cluster: Clust
         with PlainClient(leader) as plain:
             began = time.monotonic()
             client.cluster.drain(cluster.ids[name])
-            eventually(
-                lambda: cluster.members()[name]["drained"],
-                timeout_s=60,
-                what="its vote is another's",
-                every_s=0.2,
-            )
+            eventually(lambda: cluster.members()[name]["drained"], what="its vote is another's", every_s=0.2)
             took = time.monotonic() - began
             assert cluster.leader() is not leader
             view = cluster.view()
@@ -229,7 +225,7 @@ def test_a_killed_node_is_removed_and_ends_when_it_is_started_again(cluster: Clu
         seen = cluster.members(via)["w1"]
         return seen["status"] == "down" and seen["gossip"] == "dead"
 
-    eventually(is_given_up, timeout_s=30, what="everybody takes it for dead")
+    eventually(is_given_up, what="everybody takes it for dead")
     done = run_cli("remove", cluster.ids["w1"], "--yes", node=via)
     assert done.returncode == 0, done.stderr
     assert "w1" not in cluster.members(via)
@@ -327,7 +323,7 @@ def test_a_voter_that_is_dead_for_long_is_replaced(tmp_path: Path) -> None:
                 and view["voters_live"] == view["voters"] == 3
             )
 
-        eventually(replaced, timeout_s=60, what=f"{standby} votes instead of {victim}", every_s=0.2)
+        eventually(replaced, what=f"{standby} votes instead of {victim}", every_s=0.2)
         took = time.monotonic() - killed
         assert took > 5.0, "not before --replace-after"
         print(f"a dead voter was replaced {took:.1f} s after it was killed")

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.process.test_signal_links import JSON, send
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 
 pytestmark = pytest.mark.timeout(240)
@@ -55,7 +56,7 @@ def test_a_payment_comes_back_after_the_leader_is_lost(cluster: Cluster) -> None
 
     with cluster.client() as client:
         ids = [client.start(workflow=ORDER).id for _ in range(4)]
-        addresses = [eventually(partial(made, id), timeout_s=30, what="it waits") for id in ids]
+        addresses = [eventually(partial(made, id), what="it waits") for id in ids]
     worker = cluster.nodes["w0"]
     assert all(address.startswith(f"{worker.address}/v1/links/") for address in addresses)
     cluster.leader().kill()

@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Ledger, ledger
+from tests.waiting import eventually
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 ITEMS = 100_000 if SOAK else 400

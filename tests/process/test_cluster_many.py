@@ -14,8 +14,9 @@ import pytest
 
 from benchmarks.report import children_of, process_use
 from tests.cluster_load import check_engines, check_logs
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 WORKERS = int(os.environ.get("THAIYYAL_WORKERS", "100" if SOAK else "10"))
@@ -63,8 +64,8 @@ def test_all_are_known_to_all_soon_after_the_last_has_come(cluster: Cluster) -> 
             found.append(max(first.values()))
         return found
 
-    moments = eventually(known, timeout_s=60, what="all are known to all", every_s=0.5)
-    eventually(lambda: cluster.view()["members_up"] == count, timeout_s=30, what="all are up", every_s=0.2)
+    moments = eventually(known, what="all are known to all", every_s=0.5)
+    eventually(lambda: cluster.view()["members_up"] == count, what="all are up", every_s=0.2)
     took = max(moments) - last
     print(f"{count} nodes: all known to all {took:.2f} s after the last was ready")
     assert took <= CONVERGED_WITHIN_S
@@ -86,7 +87,7 @@ def test_all_get_tasks(cluster: Cluster) -> None:
             shares.update(names[pid] for pid in execution.node_results.values())
             return len(shares) == len(names)
 
-        eventually(everybody, timeout_s=60, what="every node has run tasks")
+        eventually(everybody, what="every node has run tasks")
     print(f"tasks per node: from {min(shares.values())} to {max(shares.values())}")
     check_engines(cluster)
 

@@ -9,11 +9,12 @@ from collections import Counter
 import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill, restart
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.migrations.play import LETTER, signal, value, write
 from tests.ledger import ledger
 from tests.marked import Person, flow, node_options, step
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 EXECUTIONS = 1000 if os.environ.get("THAIYYAL_SOAK") else 200
@@ -30,7 +31,7 @@ def cluster(tmp_path_factory):
 
 
 def soon(check, what):
-    return eventually(check, timeout_s=90, what=what, every_s=0.01)
+    return eventually(check, what=what, every_s=0.01)
 
 
 def test_marked_results_stay_sealed_and_mark_what_the_new_version_makes_of_them(cluster):

@@ -18,10 +18,11 @@ from node.identity.contexts import client_context, server_context
 from node.identity.identity import load_identity
 from node.links.calls import Calls
 from node.links.mesh import Mesh
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.door_rig import one_step, put_rules
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
 from tests.node_process import NodeProcess, node, run_cli
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 long_version = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="make soak")
@@ -88,7 +89,6 @@ def test_names_go_on_under_another_leader_and_a_worker_gets_none_of_what_it_does
         before = take_names(tmp_path / "at worker")
         eventually(
             lambda: keys_at(voter) == keys_at(cluster.nodes["v2"]) == {key_of(before)},
-            timeout_s=20,
             what="the keys at new voters",
         )
         assert cluster.leader() is first
@@ -109,9 +109,7 @@ def test_names_go_on_under_another_leader_and_a_worker_gets_none_of_what_it_does
         assert name == f"node {cluster.ids['w0']} does not run this attempt of execution {id}"
         assert "does not answer names.give to a worker" in key
         [record] = eventually(
-            lambda: voter.request("GET", "/v1/audit?action=signName")["records"],
-            timeout_s=20,
-            what="a record",
+            lambda: voter.request("GET", "/v1/audit?action=signName")["records"], what="a record"
         )
         assert (record["who"], record["outcome"]) == (f"node:{cluster.ids['w0']}", "attempt_elsewhere")
         assert record["target"] == f"{id} pay_out for bank"
@@ -133,7 +131,6 @@ def test_keys_are_replaced_by_themselves_and_withdrawn_with_a_revoked_voter(tmp_
         assert end(leader, tmp_path / "step", id) == "completed"
         eventually(
             lambda: not set(list(signers)[:2]) & set(Verifier(worker).keys.jwt_authorities),
-            timeout_s=40,
             what="old keys gone",
             every_s=1,
         )

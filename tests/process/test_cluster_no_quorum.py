@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
 pytestmark = pytest.mark.timeout(240)
@@ -55,7 +56,7 @@ def test_every_node_lets_in_the_same_and_shows_a_tenant_its_own(cluster: Cluster
                 return error.status == 401
             return False
 
-        eventually(refused_now, timeout_s=20, what="the revoked token is refused")
+        eventually(refused_now, what="the revoked token is refused")
 
 
 def test_nodes_that_leave_end_by_themselves(cluster: Cluster) -> None:
@@ -87,12 +88,7 @@ def test_the_one_that_is_left_tells_what_it_sees(cluster: Cluster) -> None:
     gone = [node for node in cluster.alive() if node is not left]
     for node in gone:
         node.kill()
-    eventually(
-        lambda: cluster.view(left)["leader_id"] is None,
-        timeout_s=20,
-        what="it knows of no leader",
-        every_s=0.3,
-    )
+    eventually(lambda: cluster.view(left)["leader_id"] is None, what="it knows of no leader", every_s=0.3)
 
     page, headers = stale(left, "/v1/executions")
     assert started["id"] in [item["id"] for item in page["executions"]]  # type: ignore[attr-defined]
@@ -105,7 +101,7 @@ def test_the_one_that_is_left_tells_what_it_sees(cluster: Cluster) -> None:
         return {member["status"] for known, member in cluster.members(left).items() if known != name}
 
     assert "up" not in others()
-    eventually(lambda: others() == {"down"}, timeout_s=30, what="gossip has noticed", every_s=0.3)
+    eventually(lambda: others() == {"down"}, what="gossip has noticed", every_s=0.3)
     status = run_cli("status", node=left)
     assert status.returncode == 0
     assert "no leader for " in status.stdout

@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.features.trials.drawings import drawing
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
 COUNT = 40
@@ -71,7 +72,7 @@ def replace_leader(cluster: Cluster) -> None:
     kill(cluster, name)
     cluster.leader()
     restart(cluster, name)
-    eventually(lambda: cluster.view()["voters_live"] == 3, timeout_s=60, what="three voters again")
+    eventually(lambda: cluster.view()["voters_live"] == 3, what="three voters again")
 
 
 def login(cluster: Cluster) -> str:
@@ -135,7 +136,7 @@ def test_failed_executions_are_retried_once_while_the_leader_is_killed(
     restart(cluster, name)
     paid = sink.effects("kiosk")
     assert paid == Counter(begun.values()), "what was in doubt was sent again under its key, and paid once"
-    eventually(lambda: cluster.view()["voters_live"] == 3, timeout_s=60, what="three voters again")
+    eventually(lambda: cluster.view()["voters_live"] == 3, what="three voters again")
     check_engines(cluster)
 
 
@@ -174,7 +175,7 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
     with cluster.client() as client:
         (slow, skipped, *_) = begin(client, sink, "stand")
         client.signal(slow, "go")
-        eventually(lambda: sink.of("stand"), timeout_s=30, what="it is being paid")
+        eventually(lambda: sink.of("stand"), what="it is being paid")
         ended = run_cli("terminate", slow, "--reason", "wrong", "--json", node=via)
         assert ended.returncode == 0, ended.stderr
         assert json.loads(ended.stdout)[0]["status"] == "terminated"

@@ -20,9 +20,10 @@ import pytest
 from cli.package_index import sha256_of
 from node.identity.master_keys import VARIABLE, new_key_text
 from tests import forks
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, node, run_cli
 from tests.package_index import PASSWORD, package_index
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal import ApiError, SyncClient
 
@@ -57,7 +58,7 @@ def states(via: NodeProcess, name: str) -> list[str]:
 
 
 def change_a_byte(voter: NodeProcess, wheel: Path) -> Path:
-    [stored] = eventually(lambda: list(voter.data_dir.rglob(sha256_of(wheel))), timeout_s=30, what="its copy")
+    [stored] = eventually(lambda: list(voter.data_dir.rglob(sha256_of(wheel))), what="its copy")
     stored.write_bytes(b"Q" + stored.read_bytes()[1:])
     return stored
 
@@ -156,9 +157,7 @@ def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluste
         assert "needed by\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
         assert run_cli("workflows", "delete", "order", "--yes", node=voter).returncode == 0
         packages(voter, "remove", "used==1")
-        eventually(
-            lambda: not list(cluster.directory.glob("*/packages/used-1-*")), timeout_s=30, what="no folder"
-        )
+        eventually(lambda: not list(cluster.directory.glob("*/packages/used-1-*")), what="no folder")
         client.packages.remove("used")
         client.packages.add([make_wheel(tmp_path, "used", source("used.say", "'anew'"), version="2")])
         assert results(voter, workflow("used.say", on="w0")) == ["anew"]
@@ -206,7 +205,7 @@ def test_a_changed_byte_in_a_stored_wheel_runs_nowhere_and_adding_it_again_mends
     packages(voter, "add", wheel, "--no-index")
     change_a_byte(voter, wheel)
     late.start()
-    eventually(lambda: "lacking" in states(voter, "harmed"), timeout_s=30, what="it is noticed")
+    eventually(lambda: "lacking" in states(voter, "harmed"), what="it is noticed")
     said = packages(voter, "show", "harmed")
     assert f"{cluster.ids['w1']} lacks it: the stored {wheel.name} is damaged" in said
     assert "with the same wheels mends it" in said
@@ -231,7 +230,7 @@ def test_a_later_member_of_another_processor_gets_tasks_once_it_has_a_build(tmp_
         packages(voter, "add", tmp_path / "wheels", "--no-index")
         cluster.env = {"_PYTHON_HOST_PLATFORM": "linux-s390x"}
         cluster.add("w0", options=["--labels", "name=w0"])
-        eventually(lambda: "lacking" in states(voter, "native"), timeout_s=30, what="it has told")
+        eventually(lambda: "lacking" in states(voter, "native"), what="it has told")
         assert set(results(voter, workflow(*["native.say"] * 8))) == {platform.machine()}
         waiting = voter.request("POST", "/v1/executions", {"workflow": workflow("native.say", on="w0")})["id"]
         lack = f"{cluster.ids['w0']}: native 1.0.0 has no build for cpython"
@@ -253,15 +252,15 @@ def test_new_voters_get_the_wheels_mend_their_copies_and_go_on_without_the_first
         packages(first, "add", wheel, "--no-index")
         second, _ = cluster.add("v1", options=["--labels", "name=v1"]), cluster.add("v2")
         cluster.wait_formed(voters=3, up=3)
-        eventually(lambda: states(first, "acme") == ["ready"] * 3, timeout_s=30, what="all have it")
+        eventually(lambda: states(first, "acme") == ["ready"] * 3, what="all have it")
         stored = change_a_byte(second, wheel)
         shutil.rmtree(second.data_dir / "packages")
         first.stop()
         assert results(second, workflow("acme.say", on="v1")) == ["hello"]
-        eventually(lambda: stored.read_bytes() == wheel.read_bytes(), timeout_s=30, what="a whole copy")
+        eventually(lambda: stored.read_bytes() == wheel.read_bytes(), what="a whole copy")
         packages(second, "remove", "acme")
         first.start()
-        eventually(lambda: not list(cluster.directory.glob("*/packages/*")), timeout_s=30, what="no folder")
+        eventually(lambda: not list(cluster.directory.glob("*/packages/*")), what="no folder")
 
 
 def test_a_backup_of_an_encrypting_node_has_its_packages_also_for_another_user(tmp_path):

@@ -17,10 +17,11 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import Load, check_engines, check_logs
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Ledger, ledger
 from tests.login import headers
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 from thaiyyal.client import Execution, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -203,11 +204,11 @@ def test_a_paused_worker_gets_no_work_and_its_late_results_are_dropped(
             assert not any(on(cluster, "w0", view) for view in later)
             waits = client.start(pinned, wait_s=1.0)
             assert not waits.is_terminal
-            eventually(lambda: look_at(cluster, "w0", seen) == "down", timeout_s=30, what="it is down")
+            eventually(lambda: look_at(cluster, "w0", seen) == "down", what="it is down")
             time.sleep(max(0.0, paused + WORK_S - time.monotonic()))
         finally:
             cluster.resume(worker)
-        eventually(lambda: cluster.members()["w0"]["status"] == "up", timeout_s=20, what="the worker is back")
+        eventually(lambda: cluster.members()["w0"]["status"] == "up", what="the worker is back")
         assert on(cluster, "w0", client.wait(waits.id, timeout_s=20))
         eventually(
             lambda: dropped_total(cluster) > dropped, timeout_s=10, what="late results come and are dropped"
@@ -251,7 +252,6 @@ def test_a_voter_that_hears_nobody_says_since_when(cluster: Cluster) -> None:
             lambda: re.search(
                 r"no leader for [1-9]\d* s: \S+ sees 1 of 3 voters", cluster.view(last)["next"]
             ),
-            timeout_s=30,
             what="the one that is left says so",
         )
         assert said is not None

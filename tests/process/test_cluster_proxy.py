@@ -12,9 +12,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.node_process import ROOT, NodeProcess, node, run_cli
 from tests.proxy_rig import NGINX, Nginx, running_behind_nginx, running_nginx
+from tests.waiting import eventually
 from thaiyyal.client import Client
 from thaiyyal.credentials import local_access
 
@@ -94,7 +95,6 @@ def test_a_page_behind_a_proxy_starts_approves_and_cancels(page: Page) -> None:
     assert (ended["status"], ended["final_output"]) == ("completed", f"approved by {login}")
     eventually(
         lambda: page.ask("GET", f"/v1/executions/{cancelled}")["status"] == "cancelled",
-        timeout_s=30,
         what="the other one is cancelled",
     )
 

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from tests.cluster_load import check_engines, check_logs
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
+from tests.waiting import eventually
 from thaiyyal.client import Execution, SyncClient
 
 OPTIONS = ("--slots", "1", "--load", "tests.process.cluster_steps")

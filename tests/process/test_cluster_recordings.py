@@ -6,9 +6,10 @@ import sys
 import pytest
 
 from tests.cluster_load import check_engines, check_logs
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.marks_rig import register, run, step
 from tests.node_process import ROOT
+from tests.waiting import eventually
 
 pytestmark = [
     pytest.mark.timeout(180),
@@ -40,7 +41,7 @@ def add(cluster, name):
 
 
 def soon(check, what):
-    return eventually(check, timeout_s=40, what=what)
+    return eventually(check, what=what)
 
 
 def count(node, event):

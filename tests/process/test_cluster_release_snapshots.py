@@ -6,12 +6,13 @@ from collections import Counter
 import pytest
 
 from tests.cluster_load import check_engines, check_logs
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.features.migrations.play import LETTER, signal, value, write
 from tests.ledger import Behaviour, ledger
 from tests.marked import flow
 from tests.node_process import ROOT
 from tests.releases_rig import FAILS, giving
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(180)
@@ -37,7 +38,7 @@ def cluster(tmp_path):
 
 
 def soon(check, what):
-    return eventually(check, timeout_s=40, what=what)
+    return eventually(check, what=what)
 
 
 def indexes(node, event):

@@ -4,9 +4,10 @@ import json
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import node, run_cli
 from tests.releases_rig import FAILS, HANGS, STICKS, giving
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(180)
@@ -56,14 +57,11 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
             start(id, 120)
         for id, kind in (("fails", "failed"), ("sticks", "dead_letters"), ("hangs", "slow")):
             eventually(
-                lambda id=id: release(id).status == "turned_back",
-                timeout_s=40,
-                what=f"{id} turns back",
-                every_s=0.3,
+                lambda id=id: release(id).status == "turned_back", what=f"{id} turns back", every_s=0.3
             )
             assert getattr(release(id).new, kind) == release(id).new.judged > 0
             assert {x.workflow_version for x in start(id, 20)} == {1}
-        eventually(lambda: release("good").status == "completed", timeout_s=30, what="good completes")
+        eventually(lambda: release("good").status == "completed", what="good completes")
         assert {x.final_output for x in start("good", 20)} == {2}
         idle = command("workflows", "labels", "idle")
         assert "step 1 of 2" in idle
@@ -98,6 +96,4 @@ def test_counts_and_those_not_judged_yet_outlast_a_restart_and_a_restore(tmp_pat
         assert (new.terminated, new.under_way) == (1, 14)
         for id in ids:
             client.terminate(id)
-        eventually(
-            lambda: client.releases.labels("order").running is None, timeout_s=20, what="it turns back"
-        )
+        eventually(lambda: client.releases.labels("order").running is None, what="it turns back")

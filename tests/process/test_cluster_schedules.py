@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
+from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
 WORK = {
@@ -75,7 +76,7 @@ def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
         [backfill] = command("schedules", "backfills", "list", "nightly")
         return bool(backfill["status"] == "done")
 
-    eventually(is_done, timeout_s=60, what="the backfill is done")
+    eventually(is_done, what="the backfill is done")
     log = command("schedules", "log", "nightly")["items"]
     days = {line["time"][:10]: line["status"] for line in log if "backfill" in line}
     assert days == dict.fromkeys((f"2026-12-0{day}" for day in (1, 2, 3, 4, 7)), "completed")
@@ -111,7 +112,7 @@ def test_a_leader_that_dies_in_the_second_of_a_due_time_leaves_one_run_of_it(
         log = command("schedules", "log", "minute")["items"]
         return [line for line in log if line.get("status") == "completed"]
 
-    eventually(runs, timeout_s=40, what="the due time has its run")
+    eventually(runs, what="the due time has its run")
     leader.start()
     [run] = [
         line for line in runs() if line["time"].startswith(time.strftime("%Y-%m-%dT%H:%M", time.gmtime(due)))

@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.process.test_cluster_rules import Person, workflow
 from tests.process.test_upgrade import LONG_RUN
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(220), LONG_RUN]
 
@@ -64,7 +65,7 @@ def test_one_whose_vote_was_taken_away_forgets_a_revoked_token_and_old_rules(clu
     former, drain = cluster.nodes[name], f"/v1/cluster/members/{cluster.ids[name]}/drain"
     assert holder.starts(former, "refund")[0] == 200
     cluster.leader().request("POST", drain, {"on": True})
-    eventually(lambda: cluster.members()[name]["vote"] == "standby", timeout_s=90, what="its vote has moved")
+    eventually(lambda: cluster.members()[name]["vote"] == "standby", what="its vote has moved")
     cluster.leader().request("DELETE", f"/v1/access/tokens/{holder.id}")
     cluster.leader().request("PUT", "/v1/access/rules", {"text": FORBID.format("refund")})
     eventually(

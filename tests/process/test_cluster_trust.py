@@ -17,9 +17,10 @@ from node.process.founding import node_name
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from tests.cluster_load import Load, check_engines, check_logs
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import NodeProcess, node, run_cli
 from tests.unit.identity.test_own_pki import Pki
+from tests.waiting import eventually
 from thaiyyal.client import RetrySettings, Start
 
 pytestmark = pytest.mark.timeout(200)
@@ -75,12 +76,10 @@ def test_no_request_fails_while_certificates_renew_the_ca_is_replaced_and_a_node
             cluster, start, executions=100_000, batch=5, clients=2, pause_s=0.05, retry=once, addresses=served
         ) as load:
             load.wait_started(10)
-            eventually(
-                lambda: min(map(renewals, cluster.alive())) >= 1, timeout_s=60, what="all have renewed"
-            )
+            eventually(lambda: min(map(renewals, cluster.alive())) >= 1, what="all have renewed")
 
             leader.request("POST", "/v1/cluster/trust", {"replace": "ca"})
-            eventually(lambda: cluster.view(leader)["trust"] == "", timeout_s=60, what="the CA is replaced")
+            eventually(lambda: cluster.view(leader)["trust"] == "", what="the CA is replaced")
 
             stolen = load_identity(thief.data_dir)
             assert stolen is not None
@@ -90,12 +89,10 @@ def test_no_request_fails_while_certificates_renew_the_ca_is_replaced_and_a_node
             def revoked() -> bool:  # refused while the leader does not see that the rest is a majority
                 return follower.request("DELETE", path) is None
 
-            eventually(revoked, timeout_s=30, what="the node is revoked")
-            eventually(lambda: links_up(thief) == 0, timeout_s=30, what="the revoked node is cut off")
-            eventually(
-                lambda: not is_answered(stolen, leader), timeout_s=60, what="what it knew is worth nothing"
-            )
-            eventually(lambda: cluster.view(leader)["trust"] == "", timeout_s=60, what="all is replaced")
+            eventually(revoked, what="the node is revoked")
+            eventually(lambda: links_up(thief) == 0, what="the revoked node is cut off")
+            eventually(lambda: not is_answered(stolen, leader), what="what it knew is worth nothing")
+            eventually(lambda: cluster.view(leader)["trust"] == "", what="all is replaced")
 
             load.wait_started(len(load.acknowledged) + 10)
             load.stop()

@@ -11,7 +11,8 @@ from datetime import datetime
 import pytest
 
 from tests.cluster_load import Load, check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Event, Execution, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -117,7 +118,7 @@ def test_a_crowd_that_waits_for_signals_wakes_by_them_through_the_loss_of_the_le
 ) -> None:
     with starts(cluster, SIGNAL, "signal", 1_000_000) as load, cluster.client(attempts_max=50) as client:
         load.wait_all_started()
-        eventually(lambda: waiting(cluster) == WAITING, timeout_s=30, what="all wait")
+        eventually(lambda: waiting(cluster) == WAITING, what="all wait")
         began = time.monotonic()
         name, in_doubt = "", 0
         for count, (execution_id, number) in enumerate(load.acknowledged.items()):

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.door_rig import one_step, put_rules, run
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 from tests.walls import needs_walls
 
 pytestmark = needs_walls
@@ -67,9 +68,7 @@ def test_a_change_of_rules_reaches_an_attempt_on_a_worker_that_gets_no_further_t
     worker_of(cluster)
     put_rules(voter, secrets_for("inline"))
     path = "/v1/executions/" + voter.request("POST", "/v1/executions", {"workflow": watches})["id"]
-    eventually(
-        lambda: "there is none" in str(voter.request("GET", f"{path}/logs")), timeout_s=25, what="it asks"
-    )
+    eventually(lambda: "there is none" in str(voter.request("GET", f"{path}/logs")), what="it asks")
     put_rules(voter, secrets_for("payroll"))
     assert (voter.request("GET", f"{path}?wait_s=10")["error"] or {}).get("code") == "step_refused"
 

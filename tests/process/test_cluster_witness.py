@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.marked import Person, Refused, flow, step
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -54,9 +55,7 @@ def files_with(node: NodeProcess, text: str) -> list[str]:
 def caught_up(cluster: Cluster, node: NodeProcess) -> None:
     index = cluster.leader().request("GET", "/v1/status")["raft"]["commit_index"]
     eventually(
-        lambda: node.request("GET", "/v1/status")["raft"]["applied_index"] >= index,
-        timeout_s=30,
-        what="it has the log",
+        lambda: node.request("GET", "/v1/status")["raft"]["applied_index"] >= index, what="it has the log"
     )
 
 
@@ -78,7 +77,7 @@ def test_neither_its_directory_nor_its_api_shows_what_is_sealed(cluster: Cluster
     caught_up(cluster, witness.node)
     assert files_with(witness.node, ended[0]["id"]), "it has the log"
     chunks = witness.node.data_dir / "payloads"
-    eventually(lambda: any(path.is_file() for path in chunks.rglob("*")), timeout_s=30, what="the big value")
+    eventually(lambda: any(path.is_file() for path in chunks.rglob("*")), what="the big value")
     assert [files_with(witness.node, text) for text in (MARKER, SECRET, PERSON)] == [[], [], []]
     for execution in ended:
         for path in ("", "?consistency=stale", "/definition"):
@@ -93,7 +92,7 @@ def test_an_erasure_is_confirmed_by_it(cluster: Cluster) -> None:
     admin = Person(cluster.nodes["us"])
     erasure = admin.post("/v1/data/erasures", subject=PERSON, why="asked", now=True)
     path = f"/v1/data/erasures/{erasure['id']}"
-    eventually(lambda: admin.get(path)["status"] == "done", timeout_s=60, what="erased", every_s=0.2)
+    eventually(lambda: admin.get(path)["status"] == "done", what="erased", every_s=0.2)
 
 
 def test_keys_are_made_and_replaced_without_it_and_it_holds_none(cluster: Cluster) -> None:
@@ -139,7 +138,6 @@ def test_elected_for_its_newest_entries_it_passes_them_on_and_requests_wait_for_
     behind.launch()
     eventually(
         lambda: any(line["event"] == "links.up" and line["cls"] == "raft" for line in behind.events()),
-        timeout_s=60,
         what="it reaches the witness",
         every_s=0.02,
     )
@@ -192,4 +190,4 @@ def test_a_directory_without_a_region_remembers_only_one_that_the_cluster_takes(
     assert not remembered.exists()
     node.options = ("--region", "ap", *for_voters(cluster))
     node.start()
-    eventually(remembered.exists, timeout_s=30, what="the region is written down")
+    eventually(remembered.exists, what="the region is written down")

@@ -18,7 +18,7 @@ import pytest
 
 from cli.dap.arguments import Attach, Launch
 from tests import forks
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.dap_rig import (
     FIRST_LINE,
     NOWHERE,
@@ -34,6 +34,7 @@ from tests.dap_rig import (
     step,
 )
 from tests.node_process import ROOT, NodeProcess, node
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -224,7 +225,6 @@ def test_attach_outlasts_a_leader_and_a_minute_and_a_killed_adapter_holds_nothin
             ends = {added.expires_at}
             eventually(
                 lambda: ends.add(client.breakpoints.get(added.id).expires_at) or len(ends) > 4,
-                timeout_s=120,
                 what="four extensions",
                 every_s=1,
             )

@@ -15,11 +15,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.coordinator.state.levels import LEVEL
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.door_rig import one_step, put_rules, run
 from tests.features.secrets.rig import STEPS, link
 from tests.node_process import ROOT, node, run_cli
 from tests.process.test_upgrade import VERSIONS, WHEELS, hand_over, level, release, upgrade  # noqa: F401
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("THAIYYAL_SOAK"), reason="many starts: `make soak` runs it"
@@ -46,7 +47,7 @@ def test_a_restored_cluster_has_links_keys_and_uses_and_no_backup_has_a_linked_s
         put_rules(served, RULE)
         served.request("POST", "/v1/access/keys/ann", {"key": key.decode()})
         assert [run(served, id, READS)["status"] for id in ("refund", "pay")] == ["completed", "failed"]
-        before = eventually(lambda: kept(served), timeout_s=30, what="the uses")
+        before = eventually(lambda: kept(served), what="the uses")
         assert run_cli("backup", str(tmp_path / "backup"), node=served).returncode == 0
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
     restored = b"".join(path.read_bytes() for path in (tmp_path / "new").rglob("*") if path.is_file())
@@ -91,9 +92,9 @@ def test_kept_secrets_work_among_two_versions_and_links_and_names_wait_for_the_l
         for name in ("v0", "v1"):
             assert cluster.nodes[name].stop() == 0
             upgrade(cluster.nodes[name]).start()
-        eventually(lambda: level(new[0])[0] == LEVEL, timeout_s=30, what="the level rises")
+        eventually(lambda: level(new[0])[0] == LEVEL, what="the level rises")
         for served in new:
-            assert eventually(
-                lambda at=served: at.request("GET", "/.well-known/jwks.json"), timeout_s=30, what="keys"
-            )["keys"]
+            assert eventually(lambda at=served: at.request("GET", "/.well-known/jwks.json"), what="keys")[
+                "keys"
+            ]
             link(served, "other", "file:db")

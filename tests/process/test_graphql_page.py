@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import aiohttp
 
-from tests.cluster_process import eventually
 from tests.features.graphql.hands import Hands
 from tests.node_process import ROOT, node
+from tests.waiting import eventually
 
 PAGE: Final = (ROOT / "docs" / "graphql.md").read_text()
 BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE, re.M | re.S)
@@ -86,12 +86,12 @@ def test_the_examples_do_what_the_page_says(tmp_path: Path) -> None:
         with printed.open("w") as output:
             wall = subprocess.Popen([sys.executable, "wall.py"], cwd=tmp_path, env=environment, stdout=output)
         try:
-            eventually(lambda: "1 executions" in printed.read_text(), timeout_s=30, what="the picture")
+            eventually(lambda: "1 executions" in printed.read_text(), what="the picture")
             running.request("POST", "/v1/executions", {"workflow_id": "order"})
             running.kill()
             running.start()
             running.request("POST", "/v1/executions", {"workflow_id": "order"})
-            eventually(lambda: "3 executions" in printed.read_text(), timeout_s=60, what="both starts")
+            eventually(lambda: "3 executions" in printed.read_text(), what="both starts")
         finally:
             wall.kill()
             wall.wait()

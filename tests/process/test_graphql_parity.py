@@ -13,7 +13,6 @@ import pytest
 from graphql import get_named_type, get_nullable_type, is_enum_type, is_list_type, is_non_null_type
 
 from node.rights.permissions import ROLES
-from tests.cluster_process import eventually
 from tests.process.furnished import (
     BY_FIELDS,
     BY_ROUTES,
@@ -43,6 +42,7 @@ from tests.process.two_ways import (
     route_of,
     schema,
 )
+from tests.waiting import eventually
 
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_CARRIED_OUT = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
@@ -635,7 +635,7 @@ def test_a_mutation_that_needs_agreement_waits_and_is_carried_out_after_it(world
     request = error["extensions"]["request"]
     assert author.field("agree", id=request).codes == author.route("agree", id=request).codes != set()
     world.person("admin", "agreeing").field("agree", id=request).sure()
-    found = eventually(lambda: author.field("workflow", id="wages").value, timeout_s=30, what="the workflow")
+    found = eventually(lambda: author.field("workflow", id="wages").value, what="the workflow")
     assert (found["name"], found["definition"]) == ("Wages", double())
 
 

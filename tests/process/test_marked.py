@@ -12,9 +12,10 @@ from contextlib import closing, suppress
 import pytest
 
 from node.coordinator.state.key_rows import decode_row, execution_of
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_sealing import found_in_files, found_in_memory
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -270,7 +271,7 @@ def through_everything(admin, who):
 def erase(admin, who, **more):
     """Once every voter has confirmed it."""
     path = f"/v1/data/erasures/{admin.post('/v1/data/erasures', subject=who, why='asked', now=True, **more)['id']}"
-    eventually(lambda: admin.get(path)["status"] == "done", timeout_s=90, what="the erasure")
+    eventually(lambda: admin.get(path)["status"] == "done", what="the erasure")
 
 
 def secrets_of(node, executions):
@@ -312,7 +313,7 @@ def test_every_kind_of_value_is_masked_and_after_an_erasure_nothing_opens_it(clu
     assert files_with(cluster.directory, [b"plugh", b"PLUGH", b"xyzzy"]) == []
     if admin.headers["X-Thaiyyal-Tenant"] == "sealed" and not IS_SOAK:
         return
-    secrets = eventually(lambda: secrets_of(cluster.leader(), executions), timeout_s=30, what="a flush")
+    secrets = eventually(lambda: secrets_of(cluster.leader(), executions), what="a flush")
 
     erase(admin, who)
     assert "plugh" not in all_of(admin, executions).lower()
@@ -371,10 +372,10 @@ def test_nothing_opens_without_its_record_while_the_leader_dies(cluster):
     for each in readers:
         each.start()
     try:
-        eventually(lambda: len(seen) > 8, timeout_s=30, what="answers")
+        eventually(lambda: len(seen) > 8, what="answers")
         leader.kill()
         before = len(seen)
-        eventually(lambda: len(seen) > before + 8, timeout_s=60, what="answers under the next leader")
+        eventually(lambda: len(seen) > before + 8, what="answers under the next leader")
     finally:
         is_over.set()
         for each in readers:

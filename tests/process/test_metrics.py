@@ -13,9 +13,10 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.features import metrics
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.otlp import black_hole
 from tests.unit.deploy.queries import every_query, unknown_names
+from tests.waiting import eventually
 
 EVERY = [metric for group in metrics() for metric in group.metrics]
 
@@ -91,7 +92,7 @@ def test_a_running_cluster_exports_every_metric_and_what_alerts_and_dashboards_a
             assert names - exported(cluster).keys() == set()
             return True
 
-        eventually(all_there, timeout_s=60, what="every metric of the table")
+        eventually(all_there, what="every metric of the table")
         known = exported(cluster)
     ours = {re.sub(r"_(count|created)$", "", name) for name in known if name.startswith("thaiyyal_")}
     assert ours <= {name for metric in EVERY for name in (metric.exported, metric.name, f"{metric.name}_sum")}

@@ -15,9 +15,10 @@ from typing import Any
 import pytest
 
 from node.worker import parting
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import run_cli
 from tests.process.worker_pool import running_pool, until
+from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
 STEPS = "tests.process.parting_steps"
@@ -115,7 +116,7 @@ def test_a_preemptible_node_goes_under_load_with_no_write_in_doubt_and_no_retry_
         )
         start("long write", "write_awaits", rather, until=str(go))
         start("write that asks for it", "write_awaits", only, until=str(tmp_path / "written"))
-        eventually(lambda: all(began_on(name) for name in ids), timeout_s=30, what="all have begun")
+        eventually(lambda: all(began_on(name) for name in ids), what="all have begun")
         assert [name for name in ids if "write" in name and began_on(name) == [pid]] == [
             "write that asks for it"
         ]
@@ -180,11 +181,11 @@ def test_pools_start_the_cheapest_kind_that_can_take_what_waits_and_go_back_to_n
             ):
                 log = tmp_path / kind
                 (started,) = client.batch([one_step(kind, log, policy, seconds=5)])
-                eventually(log.exists, timeout_s=60, what=f"{kind} runs")
+                eventually(log.exists, what=f"{kind} runs")
                 assert kinds(cluster) == [wanted]
                 assert client.wait(started.id, timeout_s=60).status == "completed"
                 assert len(log.read_text().split()) == 1
-                eventually(lambda: not kinds(cluster), timeout_s=60, what="no worker is left")
+                eventually(lambda: not kinds(cluster), what="no worker is left")
         finally:
             scaling.terminate()
             told, _ = scaling.communicate(timeout=60)

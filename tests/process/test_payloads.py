@@ -20,8 +20,9 @@ import pytest
 
 from node.api.transfers import uploads_max
 from tests import login
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 from thaiyyal.client import Start
 from thaiyyal.files import File
 
@@ -215,13 +216,12 @@ def test_files_that_no_request_holds_go_ahead_wherever_the_client_gives_values(c
         waiting = client.start({"language": 2, "nodes": [wait]})
         eventually(
             lambda: (client.get(waiting.id, steps=True).steps or [None])[0].waits_for,  # type: ignore[union-attr]
-            timeout_s=30,
             what="a step that waits",
         )
         client.skip(waiting.id, "wait", big)
         assert client.fetch(client.wait(waiting.id, timeout_s=60).final_output) == big
         dead = client.start({"language": 2, "nodes": [fails]})
-        eventually(lambda: client.dead_letters.list(execution=dead.id)[0], timeout_s=30, what="a dead letter")
+        eventually(lambda: client.dead_letters.list(execution=dead.id)[0], what="a dead letter")
         [letter] = client.dead_letters.list(execution=dead.id)[0]
         client.dead_letters.resolve(letter.id, big)
         assert client.fetch(client.wait(dead.id, timeout_s=60).final_output) == big
@@ -355,8 +355,8 @@ def test_clients_that_send_or_read_slowly_hold_up_no_other(cluster: Cluster) -> 
         assert len(get(node, name)) > 20_000_000
         for _ in range(uploads_max - 10):
             begin_upload()
-        eventually(lambda: status_of_an_upload() == 429, timeout_s=20, what="no more uploads")
-    eventually(lambda: status_of_an_upload() == 201, timeout_s=20, what="the places are free again")
+        eventually(lambda: status_of_an_upload() == 429, what="no more uploads")
+    eventually(lambda: status_of_an_upload() == 201, what="the places are free again")
 
 
 class Tenant:
@@ -446,7 +446,7 @@ def test_a_voter_that_is_killed_in_the_middle_loses_nothing_and_catches_up(clust
 
     thread = threading.Thread(target=upload)
     thread.start()
-    eventually(lambda: len(names) >= 2, timeout_s=60, what="two uploads")
+    eventually(lambda: len(names) >= 2, what="two uploads")
     victim.kill()
     thread.join()
     assert not failures
@@ -457,7 +457,6 @@ def test_a_voter_that_is_killed_in_the_middle_loses_nothing_and_catches_up(clust
     victim.start()
     eventually(
         lambda: status(victim)["missing"] == 0 and status(victim)["payloads"] == status(leader)["payloads"],
-        timeout_s=60,
         what="the voter that was killed has everything",
     )
     others[1 if others[0] is leader else 0].kill()  # now it is needed
@@ -483,7 +482,7 @@ def test_the_leader_is_killed_while_a_big_value_passes_through_steps(cluster: Cl
     )
     before = status(via)["payloads"]
     running.start()
-    eventually(lambda: status(via)["payloads"] >= before + 2, timeout_s=60, what="two steps have ended")
+    eventually(lambda: status(via)["payloads"] >= before + 2, what="two steps have ended")
     leader.kill()
     running.join()
     [view] = views
@@ -517,5 +516,5 @@ def test_orphans_are_collected_on_every_voter(cluster: Cluster) -> None:
     def gone() -> bool:
         return all(status(each)["objects"] <= before[each.pid] for each in cluster.alive())
 
-    eventually(gone, timeout_s=60, what="its objects are gone from every disk")
+    eventually(gone, what="its objects are gone from every disk")
     assert refusal(node, "GET", f"/v1/payloads/{name}") == (404, "not_found")

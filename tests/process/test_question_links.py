@@ -16,9 +16,9 @@ import pytest
 from node.features.links.held import held_files_max
 from node.identity.master_keys import new_key_text
 from node.values.references import PAYLOAD_BYTES_MAX
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node
 from tests.process.test_signal_links import BROWSER, FORM, JSON, PUBLIC, Answer, Waiting, send, wait_signal
+from tests.waiting import eventually
 from thaiyyal import File
 from thaiyyal.client import SyncClient
 
@@ -70,7 +70,7 @@ def asking(
         found = client.get(id)
         return found.status in ("waiting", "completed") and found.node_results.get("made")
 
-    return Waiting(id, eventually(address, timeout_s=30, what="it waits"))
+    return Waiting(id, eventually(address, what="it waits"))
 
 
 def result_of(client: SyncClient, waiting: Waiting) -> Any:
@@ -129,7 +129,7 @@ def test_a_scanner_decides_nothing_and_a_second_use_says_who_has(
         mine = {each["action"] for each in records if each["who"] == "link (ann@example.org)"}
         return mine == {"signalExecution", "sendByLink"}
 
-    eventually(told, timeout_s=20, what="the audit log has both uses")
+    eventually(told, what="the audit log has both uses")
 
 
 def test_it_says_which_login_was_faster(process: NodeProcess, client: SyncClient) -> None:
@@ -245,7 +245,7 @@ def test_before_its_step_waits_it_says_so_and_takes_nothing(process: NodeProcess
     early = send(process, waiting.address, b'{"choice": "refund"}', **JSON)
     assert (early.status, early.headers["Retry-After"]) == (503, "5")
     client.signal(waiting.id, "first")
-    eventually(lambda: "Refund 120?" in page_of(process, waiting.address).text, timeout_s=20, what="it asks")
+    eventually(lambda: "Refund 120?" in page_of(process, waiting.address).text, what="it asks")
     assert send(process, waiting.address, b'{"choice": "refund"}', **JSON).status == 200
     assert result_of(client, waiting)["by"] == "link"
     client.cancel(never.id)
@@ -279,9 +279,7 @@ def test_in_a_loop_it_answers_the_question_of_its_own_item(process: NodeProcess,
     edges[1]["sourceHandle"] = "item"
     id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
     eventually(
-        lambda: sum(each["code"] == "signal" for each in client.why(id)["reasons"]) == 2,
-        timeout_s=20,
-        what="both ask",
+        lambda: sum(each["code"] == "signal" for each in client.why(id)["reasons"]) == 2, what="both ask"
     )
     ann, bob = (str(client.decisions.question(f"{id}/boss@{item}").text) for item in range(2))
     assert "<title>bob?</title>" in page_of(process, bob).text
@@ -298,9 +296,7 @@ def test_a_reminder_has_the_link_of_its_question(process: NodeProcess, client: S
     edges = [{"source": "boss", "sourceHandle": "remind", "target": "mail"}]
     id = client.start({"language": 2, "nodes": [boss, mail], "edges": edges}).id
     found = eventually(
-        lambda: re.search(rf"{PUBLIC}[\w/.-]+[0-9a-f]{{32}}", repr(client.history(id))),
-        timeout_s=20,
-        what="it reminds",
+        lambda: re.search(rf"{PUBLIC}[\w/.-]+[0-9a-f]{{32}}", repr(client.history(id))), what="it reminds"
     )
     assert send(process, found[0], b'{"choice": "refund"}', **JSON).status == 200
     assert client.wait(id, timeout_s=20).status == "completed"
@@ -314,20 +310,20 @@ def test_a_question_that_a_retry_asks_again_takes_the_same_answer_again(
     steps += [fails | {"policy": {"on_exhausted": "pause"}}]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in (steps[:2], steps[2:])]
     id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
-    address = eventually(lambda: client.get(id).node_results.get("made"), timeout_s=20, what="it has a link")
+    address = eventually(lambda: client.get(id).node_results.get("made"), what="it has a link")
 
     def asks() -> bool:
         return "The lamp is cracked." in page_of(process, address).text
 
-    eventually(asks, timeout_s=20, what="it asks")
+    eventually(asks, what="it asks")
     client.signal(id, "go")
-    eventually(lambda: client.get(id).status == "paused", timeout_s=20, what="the other step has failed")
+    eventually(lambda: client.get(id).status == "paused", what="the other step has failed")
     assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
     [letter] = [each for each in client.dead_letters.list()[0] if each.execution_id == id]
     client.dead_letters.purge(letter.id)
     assert client.wait(id, timeout_s=20).status == "failed"
     client.retry(id)
-    eventually(asks, timeout_s=20, what="it asks again")
+    eventually(asks, what="it asks again")
     assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
     assert not asks()
 
@@ -349,7 +345,7 @@ def test_that_of_an_item_which_was_passed_over_is_over_while_others_are_still_to
         def waits() -> bool:
             return any(each.question == f"{id}/first@{item}" for each in client.decisions.list()[1])
 
-        eventually(waits, timeout_s=20, what="the item has its link")
+        eventually(waits, what="the item has its link")
         return str(client.decisions.question(f"{id}/first@{item}").text)
 
     passed_over = address(0)
@@ -362,7 +358,7 @@ def test_it_is_over_when_a_value_was_put_in_the_place_of_the_answer(
     process: NodeProcess, client: SyncClient
 ) -> None:
     waiting = asking(client, form=None, choices=None, approvers=None)
-    eventually(lambda: "cracked" in page_of(process, waiting.address).text, timeout_s=20, what="it asks")
+    eventually(lambda: "cracked" in page_of(process, waiting.address).text, what="it asks")
     client.skip(waiting.id, "boss")
     page = page_of(process, waiting.address)
     assert (page.status, "Nobody waits for an answer any more." in page.text) == (410, True)

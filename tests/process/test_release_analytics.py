@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.features.analytics.hands import QUICK, ask, rows
 from tests.node_process import NodeProcess
 from tests.process.test_upgrade import (
@@ -18,6 +18,7 @@ from tests.process.test_upgrade import (
     version,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
 pytestmark = pytest.mark.timeout(180)
@@ -28,7 +29,7 @@ OCCUPIED = "SELECT count(*) - count(lost), sum(occupied['slots']) > 0 FROM steps
 
 
 def has(node, sql, expected):
-    eventually(lambda: rows(node, sql) == expected, timeout_s=60, what=f"{sql}: {expected}")
+    eventually(lambda: rows(node, sql) == expected, what=f"{sql}: {expected}")
 
 
 @pytest.mark.parametrize(
@@ -43,7 +44,7 @@ def test_the_history_of_a_release_without_analytics_is_taken_over(tmp_path, rele
         assert node.stop() == 0
         has(upgrade(node).start(), NODES, [[3, 0]])
         with node.client() as client:
-            eventually(lambda: client.analytics.put_query("q", "SELECT 1"), timeout_s=30, what="the level")
+            eventually(lambda: client.analytics.put_query("q", "SELECT 1"), what="the level")
             client.run(QUICK)
         has(node, NODES, [[4, 1]])
         assert ask(node, NODES)["gaps"] == []
@@ -84,7 +85,7 @@ def test_rows_that_only_the_tables_have_and_goals_and_queries_open(tmp_path, rel
     try:
         with node.client() as client:
             client.register_workflow(QUICK, workflow_id="quick")
-            eventually(lambda: client.analytics.put_query("q", NODES), timeout_s=30, what="the level")
+            eventually(lambda: client.analytics.put_query("q", NODES), what="the level")
             client.analytics.put_goal("quick", share=0.9)
             for count in (1, 2, 3):
                 client.run(workflow_id="quick")
@@ -97,7 +98,6 @@ def test_rows_that_only_the_tables_have_and_goals_and_queries_open(tmp_path, rel
             uncounted = 3 if request.node.callspec.id == "0.15.0" else 0
             eventually(
                 lambda: client.run(workflow_id="quick") and rows(node, OCCUPIED) == [[uncounted, True]],
-                timeout_s=30,
                 what="slots",
             )
     finally:

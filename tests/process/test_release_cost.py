@@ -9,7 +9,7 @@ import pytest
 
 from node.coordinator.state.levels import COST_LEVEL
 from tests.cluster_load import Load, check_engines
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.node_process import ROOT, NodeProcess, run_cli
 from tests.process.test_upgrade import (
     LONG_RUN,
@@ -24,6 +24,7 @@ from tests.process.test_upgrade import (
     version,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
 pytestmark = pytest.mark.timeout(180)
@@ -122,11 +123,11 @@ def test_cost_waits_for_the_last_node_and_earlier_work_usage_and_commands_go_on(
                 check_commands_say_what_to_do(new)
                 check_resources_are_refused(client, f"feature level {COST_LEVEL}")
                 renew(last)
-                eventually(lambda: level(new)[0] >= COST_LEVEL, timeout_s=60, what="the level")
+                eventually(lambda: level(new)[0] >= COST_LEVEL, what="the level")
                 load.stop()
                 assert all(view.final_output == 2 * n + 1 for n, view in load.finish().items())
 
-            eventually(lambda: run_cli(*SET_PRICES, node=new).returncode == 0, timeout_s=30, what="prices")
+            eventually(lambda: run_cli(*SET_PRICES, node=new).returncode == 0, what="prices")
             client.signal(waiting, "go")
             assert client.wait(waiting, timeout_s=30).final_output == 2
             client.register_workflow(SIZED, workflow_id="sized")
@@ -154,9 +155,7 @@ def test_prices_what_was_occupied_and_a_budget_that_holds_open(tmp_path, release
     node = release.run(NodeProcess(tmp_path / "data", *OPTIONS)).start()
     try:
         with node.client() as client:
-            eventually(
-                lambda: client.register_workflow(SIZED, workflow_id="sized"), timeout_s=30, what="the level"
-            )
+            eventually(lambda: client.register_workflow(SIZED, workflow_id="sized"), what="the level")
             node.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "3600"}]})
             client.run(workflow_id="sized")
             node.request("PUT", "/v1/cost/budgets/default:month", {"amount": "0.000001"})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.state.levels import LEVEL
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.features.graphql.hands import QUICK
 from tests.node_process import NodeProcess
 from tests.process.test_upgrade import (
@@ -20,6 +20,7 @@ from tests.process.test_upgrade import (
     version,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
 
@@ -64,7 +65,7 @@ def test_queries_work_under_an_earlier_leader_and_what_it_would_not_know_waits_f
                         too_early()
             assert old.stop() == 0
             upgrade(old).start()
-            eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+            eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
             eventually(lambda: client.graphql("{ changesCursor }").whole(), timeout_s=10, what="a cursor")
             assert client.access.put_document("{ __typename }").id
     finally:

@@ -6,7 +6,7 @@ import pytest
 
 from node.coordinator.state.levels import RECORDING_LEVEL
 from tests.cluster_load import check_engines
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.node_process import NodeProcess, run_cli
 from tests.planted import FAULTS, plant, see_through, serving
 from tests.process.test_upgrade import (
@@ -21,6 +21,7 @@ from tests.process.test_upgrade import (
     version,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 from thaiyyal import NotRecorded
 
 pytestmark = pytest.mark.timeout(180)
@@ -78,7 +79,7 @@ def test_what_began_before_the_last_node_was_upgraded_goes_on_unrecorded(tmp_pat
                 assert f"feature level {RECORDING_LEVEL}" in run_cli(*line, node=new).stderr
             assert last.stop() == 0
             upgrade(last).start()
-            eventually(lambda: level(new)[0] >= RECORDING_LEVEL, timeout_s=60, what="the level")
+            eventually(lambda: level(new)[0] >= RECORDING_LEVEL, what="the level")
             hand_over(cluster, "v0")
             after = client.start(WAITS).id
             for id in (before, after):
@@ -104,7 +105,7 @@ def test_recordings_are_exact_to_their_ends_and_a_paused_fork_goes_on(tmp_path, 
     with serving(tmp_path) as (_, options):
         node = release.run(NodeProcess(tmp_path / "data", *options)).start()
         try:
-            eventually(lambda: level(node)[0] >= RECORDING_LEVEL, timeout_s=30, what="the level")
+            eventually(lambda: level(node)[0] >= RECORDING_LEVEL, what="the level")
             with node.client() as client:
                 ids = plant(client)
                 middle = client.evaluate(ids["loop"], FAULTS["loop"].shows, first=True).at

@@ -8,7 +8,7 @@ import pytest
 
 from node.coordinator.state.levels import TEMPLATES_LEVEL
 from tests.cluster_load import check_engines
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.features.templates.to_be_used import greeting, put, values_of
 from tests.node_process import NodeProcess, run_cli
 from tests.process.test_upgrade import (
@@ -23,6 +23,7 @@ from tests.process.test_upgrade import (
     version,
 )
 from tests.process.test_upgrade import release as release
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -99,7 +100,7 @@ def test_catalogues_and_trials_on_samples_come_with_the_upgrade_of_the_last_node
         check_the_built_in_gallery_alone_works(new, folder)
         assert last.stop() == 0
         upgrade(last).start()
-        eventually(lambda: level(new)[0] >= TEMPLATES_LEVEL, timeout_s=60, what="the level")
+        eventually(lambda: level(new)[0] >= TEMPLATES_LEVEL, what="the level")
         hand_over(cluster, "v0")
         for line in needing_the_level(folder):
             done(new, *line)
@@ -121,7 +122,7 @@ def test_a_catalogue_opens_and_a_workflow_that_is_made_from_it_is_updated(tmp_pa
     put(folder, "greeting", template)
     node = release.run(NodeProcess(tmp_path / "data", *OPTIONS)).start()
     try:
-        eventually(lambda: level(node)[0] >= TEMPLATES_LEVEL, timeout_s=30, what="the level")
+        eventually(lambda: level(node)[0] >= TEMPLATES_LEVEL, what="the level")
         done(node, "catalogues", "add", "team", str(folder))
         with node.client() as client:
             shown = client.templates.get("team/greeting")

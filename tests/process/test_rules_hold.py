@@ -17,8 +17,8 @@ import pytest
 from node.api.router import FOUND, Route
 from node.features.api import routes
 from node.rights.permissions import ROLES, RULES, Permission
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -124,9 +124,7 @@ def make(admin: Caller, name: str) -> Things:
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [fails]}})
     done("POST", "/v1/executions", start)
     found = eventually(
-        lambda: done("GET", f"/v1/dead-letters?workflow={name}")["dead_letters"],
-        timeout_s=60,
-        what="a letter",
+        lambda: done("GET", f"/v1/dead-letters?workflow={name}")["dead_letters"], what="a letter"
     )
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [waits]}})
     waiting = done("POST", "/v1/executions", {**start, "idempotency_key": name})["id"]
@@ -150,7 +148,6 @@ def make(admin: Caller, name: str) -> Things:
     backfill = done("POST", f"/v1/schedules/{name}/backfills", {"from": "2020-01-01", "to": "2021-06-01"})
     eventually(
         lambda: done("GET", f"/v1/schedules/{name}/backfills")["items"][0]["status"] == "done",
-        timeout_s=60,
         what="the end of the backfill",
     )
     eventually(
@@ -159,13 +156,11 @@ def make(admin: Caller, name: str) -> Things:
                 each["status"] for each in done("GET", f"/v1/executions?workflow={name}")["executions"]
             )
         ),
-        timeout_s=60,
         what="that all have ended or wait",
     )
     now = datetime.now(UTC)
     eventually(
         lambda: datetime.fromisoformat(done("GET", "/v1/cost/sizes")["complete_until"]) >= now,
-        timeout_s=60,
         what="tables that have them",
     )
     point = done("POST", "/v1/breakpoints", {"workflow_id": name, "step": f"{name}-fails"})

@@ -16,9 +16,10 @@ from hypothesis import example, given, settings
 
 from node.identity.master_keys import new_key_text
 from node.worker.redaction import forms_of
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.property.workflow.test_values_pass import json_values, nested
+from tests.waiting import eventually
 from thaiyyal import File, SyncClient
 
 pytestmark = pytest.mark.timeout(300)
@@ -141,7 +142,7 @@ def test_what_passes_through_is_in_no_file_log_or_memory_of_the_leader(cluster: 
         "POST", "/v1/executions", {"workflow": {"language": 2, "nodes": [waiting]}, "inputs": inputs}
     )
     letters = eventually(
-        lambda: node.request("GET", "/v1/dead-letters")["dead_letters"], timeout_s=30, what="a dead letter"
+        lambda: node.request("GET", "/v1/dead-letters")["dead_letters"], what="a dead letter"
     )
     assert letters[0]["error"]["message"] == MARKER
 
@@ -157,9 +158,7 @@ def test_what_passes_through_is_in_no_file_log_or_memory_of_the_leader(cluster: 
         inputs,
     )
     lines = eventually(
-        lambda: node.request("GET", f"/v1/executions/{talks['id']}/logs")["lines"],
-        timeout_s=30,
-        what="its line",
+        lambda: node.request("GET", f"/v1/executions/{talks['id']}/logs")["lines"], what="its line"
     )
     assert lines[0]["text"] == MARKER
     assert MARKER in str(lines[0]["fields"])
@@ -177,8 +176,8 @@ def test_what_passes_through_is_in_no_file_log_or_memory_of_the_leader(cluster: 
     assert found_in_files(cluster.directory, MARKER) == []
     for each in cluster.nodes.values():
         each.launch()
-    eventually(lambda: cluster.leader(), timeout_s=60, what="a leader again")
-    later = eventually(lambda: node.request("GET", path), timeout_s=30, what="the execution again")
+    eventually(lambda: cluster.leader(), what="a leader again")
+    later = eventually(lambda: node.request("GET", path), what="the execution again")
     assert later["final_output"] == final
 
 
@@ -208,9 +207,7 @@ def test_what_a_library_prints_past_the_runner_is_withheld(cluster: Cluster) -> 
     talks = run(node, {"nodes": [step("a", "writes_below", text="{{ inputs.who }}")]}, {"who": said})
     assert talks["status"] == "completed", talks
     lines = eventually(
-        lambda: node.request("GET", f"/v1/executions/{talks['id']}/logs")["lines"],
-        timeout_s=30,
-        what="its line",
+        lambda: node.request("GET", f"/v1/executions/{talks['id']}/logs")["lines"], what="its line"
     )
     assert "withheld" in lines[0]["text"]
     assert found_in_files(cluster.directory, said) == []
@@ -259,9 +256,7 @@ def test_keys_of_policies_are_computed_before_anything_is_sealed(cluster: Cluste
     node.request("POST", "/v1/workflows", {"id": "held", "workflow": workflow})
     first = node.request("POST", "/v1/executions", {"workflow_id": "held", "inputs": {"account": MARKER}})
     why = eventually(
-        lambda: node.request("GET", f"/v1/executions/{first['id']}/why")["reasons"],
-        timeout_s=30,
-        what="its wait",
+        lambda: node.request("GET", f"/v1/executions/{first['id']}/why")["reasons"], what="its wait"
     )
     assert why[0]["step"] == "held"
     by_default = node.request("POST", "/v1/executions", {"workflow_id": "held", "wait_s": 30}, timeout_s=40)
@@ -312,7 +307,7 @@ def test_what_a_schedule_carries_is_in_no_file_and_whoever_is_told_can_read_it(c
         found = node.request("GET", "/v1/executions?workflow=told")["executions"]
         return found if len(found) == 2 and all(each["finished_at"] for each in found) else []
 
-    for each in eventually(ended, timeout_s=60, what="somebody is told"):
+    for each in eventually(ended, what="somebody is told"):
         output = node.request("GET", f"/v1/executions/{each['id']}")["final_output"]
         assert output["reason"] == f"no {said}"
     assert found_in_files(cluster.directory, said) == []

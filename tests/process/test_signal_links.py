@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
 PUBLIC = "https://flows.example.org"
@@ -80,7 +80,7 @@ def started(client: SyncClient, signal: str, *nodes: dict[str, Any]) -> Waiting:
         found = client.get(id)
         return found.status == "waiting" and found.node_results.get("made")
 
-    return Waiting(id, eventually(address, timeout_s=20, what="it waits"))
+    return Waiting(id, eventually(address, what="it waits"))
 
 
 def wait_signal(name: str, id: str = "wait") -> dict[str, Any]:
@@ -275,7 +275,7 @@ def test_the_audit_log_has_what_came_by_links_and_no_address(
         mine = [each for each in found if each["who"] == "link" and each["target"].startswith(waiting.id)]
         return len(mine) == 2 and found
 
-    found = eventually(records, timeout_s=20, what="both are told")
+    found = eventually(records, what="both are told")
     told = {
         (each["action"], each.get("outcome", "done"))
         for each in found

@@ -13,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from node.rights.rules import read
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import ROOT
 from tests.ssh_keys import NAMESPACE, Key, ssh_keygen
 from tests.unit.cli.conftest import Command, command
+from tests.waiting import eventually
 
 __all__ = ["command"]  # a fixture
 
@@ -89,7 +90,6 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
     check = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}, "cluster": True}
     eventually(
         lambda: "rule signed" in str(worker.request("POST", "/v1/workflows:validate", check)),
-        timeout_s=20,
         what="the worker hears of the rule",
     )
     assert "without a signature (it names ann)" in await said("access why workflows:write refund")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.cluster_process import eventually
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.logs import StepLine
 
@@ -32,7 +32,7 @@ def test_lines_of_every_kind_are_kept_with_their_step_and_told(tmp_path: Path) -
             execution = client.start(TALKS, wait_s=20)
             assert execution.status == "failed"
             live = [line.text for line in client.follow_logs(execution.id)]
-            found = eventually(lambda: lines(client, execution.id), timeout_s=20, what="the last line")
+            found = eventually(lambda: lines(client, execution.id), what="the last line")
             steps = [{"id": id, "type": "log", "data": {"message": id}} for id in ("one", "two", "three")]
             edges = [{"source": "one", "target": "two"}, {"source": "two", "target": "three"}]
             chain = client.start({"language": 2, "nodes": steps, "edges": edges}, wait_s=20)

@@ -9,10 +9,11 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.ledger import ledger
 from tests.node_process import node
 from tests.otlp import Receiver, Span, black_hole, receiver
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -73,21 +74,20 @@ def test_one_trace_goes_from_the_caller_to_the_request_of_a_step(tmp_path: Path)
             worker = cluster.nodes["w0"]
             eventually(
                 lambda: worker.request("GET", "/v1/cluster")["feature_level"] >= 2,
-                timeout_s=30,
                 what="the feature level at which a tracestate is kept",
             )
             execution = start(worker.address, payload(sink.url("ask")))
             assert execution["status"] == "failed"
             assert execution["error"]["node"] == "fail"
-            eventually(lambda: collector.named("execution traced"), timeout_s=30, what="the execution")
-            eventually(lambda: len(collector.named("task lasts")) == 2, timeout_s=30, what="the attempts")
-            eventually(lambda: len(collector.named("step who")) == 2, timeout_s=30, what="the rounds")
-            eventually(lambda: collector.named("POST /v1/executions"), timeout_s=30, what="the request")
+            eventually(lambda: collector.named("execution traced"), what="the execution")
+            eventually(lambda: len(collector.named("task lasts")) == 2, what="the attempts")
+            eventually(lambda: len(collector.named("step who")) == 2, what="the rounds")
+            eventually(lambda: collector.named("POST /v1/executions"), what="the request")
             worker.request("GET", f"/v1/executions/{execution['id']}")  # not of a caller that traces
             told = list(collector.spans)
             fork = f"{worker.address}/v1/executions/{execution['id']}/fork"
             post(fork, {"from_step": "fail"}, CALLER.replace("4bf92f", "f04ced"))
-            eventually(lambda: len(collector.named("task lasts")) == 4, timeout_s=30, what="the fork")
+            eventually(lambda: len(collector.named("task lasts")) == 4, what="the fork")
             assert {span.trace_id[:6] for span in collector.spans if span not in told} == {"f04ced"}
         collector.spans = told  # once the nodes have sent their last
         [asked] = sink.of("ask")

@@ -12,8 +12,9 @@ import pytest
 
 from cli.main import main
 from tests.cluster_load import restart
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal.errors import ApiError
 from thaiyyal.host.wire import message_values_max
@@ -81,7 +82,7 @@ def ended(client: Any, name: str, count: int) -> list[Any]:
         assert sum(each.status is not None for each in log) >= count, client.schedules.get(name).trigger
         return list(reversed(log))
 
-    return eventually(look, timeout_s=90, what="runs", every_s=0.2)
+    return eventually(look, what="runs", every_s=0.2)
 
 
 def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
@@ -204,9 +205,7 @@ def test_each_message_starts_once_while_its_holder_stands_still_and_the_leader_i
     cluster, client, tmp_path
 ):
     def taken(count: int) -> None:
-        eventually(
-            lambda: client.schedules.get("many").trigger.messages >= count, timeout_s=90, what="messages"
-        )
+        eventually(lambda: client.schedules.get("many").trigger.messages >= count, what="messages")
 
     for file in (0, 1):
         when = lines(tmp_path, *[{"n": n} for n in range(file, 400, 2)], file=str(file), pace_s=0.01)

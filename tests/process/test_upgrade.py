@@ -29,10 +29,11 @@ from node.coordinator.state.packages import PACKAGES_LEVEL
 from node.coordinator.state.workflows import LABELS_LEVEL
 from node.features.audit.state import LEVEL as SEGMENTS_LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.described_packages import one_step
 from tests.node_process import ROOT, NodeProcess, run_cli
 from tests.releases_rig import FAILS, calling, giving
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal.answers import Step
 from thaiyyal.client import Start, SyncClient
@@ -152,7 +153,7 @@ def hand_over(cluster: Cluster, name: str) -> None:
         cluster.alive()[0].request("POST", "/v1/cluster/leadership", {"to": cluster.ids[name]}, timeout_s=10)
         return False
 
-    eventually(leads, timeout_s=30, what=f"{name} leads", every_s=0.3)
+    eventually(leads, what=f"{name} leads", every_s=0.3)
 
 
 def drawn(name: str, last: str) -> dict[str, Any]:
@@ -213,7 +214,7 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         assert not failed, next(iter(failed.values()))
         wrong = {number: view for number, view in views.items() if view.final_output != 2 * number + 1}
         assert not wrong, next(iter(wrong.values()))
-        eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+        eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
         check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow_id": "v2"})
         check_one_chain(cluster, {view.id for view in views.values()})
         check_engines(cluster)
@@ -266,9 +267,7 @@ def check_packages_work(node: NodeProcess, folder: Path) -> None:
         node.request(*connection)
         node.request(*route, {**schedule, "workflow": "desk"})
         [started] = eventually(
-            lambda: node.request("GET", "/v1/executions?workflow=desk")["executions"],
-            timeout_s=30,
-            what="a start",
+            lambda: node.request("GET", "/v1/executions?workflow=desk")["executions"], what="a start"
         )
         assert client.wait(started["id"], timeout_s=30).final_output == "hello"
 
@@ -286,9 +285,7 @@ def check_one_chain(cluster: Cluster, started: set[str]) -> None:
 
     with cluster.client() as client:
         count = client.audit.seal()["number"]
-    first, *others = (
-        b"".join(each[:count]) for each in eventually(packed, timeout_s=30, what="all have packed")
-    )
+    first, *others = (b"".join(each[:count]) for each in eventually(packed, what="all have packed"))
     assert others == [first, first]
     records = [json.loads(line) for line in first.splitlines()]
     assert [record["number"] for record in records] == list(range(1, len(records) + 1))
@@ -330,7 +327,7 @@ def test_schedules_and_approvals_of_several_wait_until_the_last_node_is_upgraded
         for name in ("v0", "v1"):
             assert cluster.nodes[name].stop() == 0
             upgrade(cluster.nodes[name]).start()
-        eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+        eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
         assert new.request("PUT", "/v1/schedules/s", schedule)["next"]
         assert new.request("POST", "/v1/executions", {"workflow": ASKS_TWO})["id"]
     finally:
@@ -367,7 +364,7 @@ def test_labels_wait_for_the_last_node_and_then_know_the_versions_and_executions
                     assert run_cli("workflows", "show", "order@1", node=node).returncode == 0
             assert old.stop() == 0
             upgrade(old).start()
-            eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+            eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
             hand_over(cluster, "v0")
             assert client.releases.rollback("order").labels["live"].version == 3
             assert "order version 2" in register(new, 2, viewport={"zoom": 2})
@@ -407,7 +404,6 @@ def check_plain_approvals_are_answered(node: NodeProcess) -> None:
         waiting = {typed, clicked, twice}
         eventually(
             lambda: waiting <= {each.execution_id for each in client.decisions.list()[1]},
-            timeout_s=20,
             what="they are listed",
         )
         for said, *words in (
@@ -499,11 +495,7 @@ def check_the_release_and_the_migration(client: SyncClient, moved: str) -> None:
     assert (found.release.status, found.release.new.failed) == ("running", 2)
     assert "new rates" in [move.reason for move in found.moves]
     client.start(workflow_id="tax")
-    eventually(
-        lambda: client.releases.labels("tax").release.status == "turned_back",
-        timeout_s=20,
-        what="turned back",
-    )
+    eventually(lambda: client.releases.labels("tax").release.status == "turned_back", what="turned back")
     assert [(each.status, each.moved) for each in client.migrations.list("moved")] == [("completed", 1)]
     client.signal(moved, "approval")
     assert client.wait(moved, timeout_s=20).final_output == 200
@@ -542,7 +534,6 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
                 client.signal(asked[1].id, "approval:boss", "yes")
             eventually(
                 lambda: "signal approval:boss" in [each.waits_for for each in steps_of(client, asked[0].id)],
-                timeout_s=20,
                 what="an approval that waits",
             )
             workflow = client.register_workflow(waits, workflow_id="orders")
@@ -554,9 +545,7 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
         audited = node.request("GET", "/v1/audit?limit=500")["records"]
         if before["feature_level"] >= SEGMENTS_LEVEL:
             node.request("POST", "/v1/audit:seal")
-            eventually(
-                lambda: rows_up_to(node, audited[0]["number"]) == 0, timeout_s=20, what="rows have gone"
-            )
+            eventually(lambda: rows_up_to(node, audited[0]["number"]) == 0, what="rows have gone")
         node.kill()
         upgrade(node).start()
         assert node.request("GET", "/v1/audit?limit=500")["records"][-len(audited) :] == audited
@@ -572,7 +561,6 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
             client.signal(asked[1].id, "go")
             eventually(
                 lambda: "signal approval:boss" in [each.waits_for for each in steps_of(client, asked[1].id)],
-                timeout_s=20,
                 what="an approval that waits on",
             )
             client.terminate(asked[1].id)
@@ -620,7 +608,7 @@ def test_once_the_level_has_risen_a_version_before_neither_starts_nor_joins_and_
     try:
         first = future.run(cluster.add("v0", start=False)).start()
         cluster.note("v0")
-        eventually(lambda: level(first) == (LEVEL + 1, LEVEL + 1, []), timeout_s=20, what="the level rises")
+        eventually(lambda: level(first) == (LEVEL + 1, LEVEL + 1, []), what="the level rises")
         old = cluster.add("w0", start=False)
         old.launch()
         assert old.wait() != 0

@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from benchmarks.report import children_of
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 
 QUICK = {"language": 2, "nodes": [{"id": "one", "type": "expression", "data": {"expression": "1"}}]}
 
@@ -37,7 +37,6 @@ def wait_fresh(node):
     now = datetime.now(UTC)
     eventually(
         lambda: datetime.fromisoformat(ask(node, "SELECT 1")["complete_until"]) >= now,
-        timeout_s=60,
         what="tables that are complete",
     )
 

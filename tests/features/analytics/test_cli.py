@@ -15,11 +15,11 @@ import pytest
 
 from cli.main import main
 from tests import forks
-from tests.cluster_process import eventually
 from tests.features.analytics.hands import QUICK, processes, rows
 from tests.node_process import node
 from tests.terminal import copied, on_terminal
 from tests.unit.cli.conftest import Result
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start
 
 pytestmark = pytest.mark.timeout(120)
@@ -66,7 +66,7 @@ def orders(served):
             ):
                 client.wait(started.id)
     count = "select count(*) from executions"
-    eventually(lambda: rows(served, count) == [[2 * SIDE]], timeout_s=90, what="all are taken over")
+    eventually(lambda: rows(served, count) == [[2 * SIDE]], what="all are taken over")
 
 
 @pytest.fixture
@@ -286,7 +286,7 @@ def test_a_query_that_has_ended_its_process_is_not_sent_again(served):
         for pid in readers:
             os.kill(pid, signal.SIGSTOP)
         doomed = threads.submit(client.analytics.sql, "select 2")
-        eventually(is_running, timeout_s=20, what="it runs")
+        eventually(is_running, what="it runs")
         for pid in readers:
             os.kill(pid, signal.SIGKILL)
         with pytest.raises(ApiError, match="has ended"):

@@ -10,8 +10,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually
 from tests.node_process import node
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -90,7 +90,7 @@ def test_a_burn_starts_workflows_that_declare_no_inputs_or_others_and_shows_in_t
         ids = [each["breach"]["execution_id"] for each in ann.do("GET", GOALS)["items"]]
         return all(ids) and [ann.do("GET", f"/v1/executions/{id}?wait_s=20") for id in ids]
 
-    told, plain = eventually(started, timeout_s=60, every_s=1.0, what="both starts")
+    told, plain = eventually(started, every_s=1.0, what="both starts")
     assert (told["status"], plain["status"]) == ("completed", "completed")
     assert "team: The goal other burns: 3 of 4 executions of order have missed it within 1h" in json.dumps(
         told
@@ -100,7 +100,7 @@ def test_a_burn_starts_workflows_that_declare_no_inputs_or_others_and_shows_in_t
         with urlopen(served.address + "/metrics", timeout=30) as answer:
             return [line for line in answer.read().decode().splitlines() if 'goal="plain"' in line]
 
-    lines = eventually(lambda: len(found := metrics()) == 6 and found, timeout_s=30, what="its metrics")
+    lines = eventually(lambda: len(found := metrics()) == 6 and found, what="its metrics")
     assert 'thaiyyal_goal_burning{goal="plain",tenant="burns"} 1.0' in lines
     assert 'thaiyyal_goal_budget_left_ratio{goal="plain",tenant="burns"} -6.5' in lines
     assert 'thaiyyal_goal_burn_rate{goal="plain",tenant="burns",window="5m"} 7.5' in lines
@@ -183,7 +183,7 @@ def test_a_change_that_waits_for_agreement_shows_what_it_replaces_and_is_carried
         request = f"/v1/decisions/{held['request']}"
         assert before.items() <= admin.do("GET", request)["before"].items()
         admin.do("POST", f"{request}/agree", {})
-        eventually(lambda: after.items() <= ann.do("GET", path).items(), timeout_s=20, what=path)  # noqa: B023
+        eventually(lambda: after.items() <= ann.do("GET", path).items(), what=path)  # noqa: B023
 
 
 def test_goals_of_all_tenants_are_paged_for_callers_for_all_and_counted_apart(served):

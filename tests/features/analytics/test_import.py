@@ -15,11 +15,12 @@ from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.state import IMPORTED_LOGS, Converted, PutImportedLog
 from node.features.analytics.store.parts import File, Part
 from tests import login
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.analytics.exchange_rig import REPAIRS, send
 from tests.features.analytics.hands import processes, rows
 from tests.node_process import node as running
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from thaiyyal import SyncClient
 
 LOG = REPAIRS.read_bytes()
@@ -61,7 +62,7 @@ def test_a_log_is_in_the_tables_from_its_import_until_it_is_replaced_or_deleted(
     assert (names(node), rows(node, FIRST.format("bikes"))) == (["bikes"], [["take in", 4]])
     assert [send(node, "DELETE", "logs/bikes")[0] for _ in range(2)] == [204, 404]
     assert (names(node), rows(node, FIRST.format("bikes"))) == ([], [])
-    eventually(lambda: not list(node.data_dir.glob("analytics/work/*")), timeout_s=30, what="nothing is left")
+    eventually(lambda: not list(node.data_dir.glob("analytics/work/*")), what="nothing is left")
 
 
 def test_the_commands_import_and_export_and_leave_no_file_that_is_not_whole(node, tmp_path):
@@ -92,7 +93,7 @@ def test_an_export_says_how_fresh_it_is_and_is_in_the_audit_log(node):
     def actions():
         return {record["action"] for record in node.request("GET", "/v1/audit?limit=500")["records"]}
 
-    eventually(lambda: {"exportAnalytics", "putAnalyticsLog"} <= actions(), timeout_s=30, what="records")
+    eventually(lambda: {"exportAnalytics", "putAnalyticsLog"} <= actions(), what="records")
 
 
 @pytest.mark.parametrize(
@@ -143,9 +144,7 @@ def test_an_import_that_needs_an_agreement_is_carried_out_when_it_is_given(node)
         status, held = put(node, "held", token=author)
         assert (status, names(node, author)) == (202, [])
         bank.decisions.agree(held["request"])
-    eventually(
-        lambda: rows(node, FIRST.format("held"), token=author) == [["receive", 4]], timeout_s=30, what="rows"
-    )
+    eventually(lambda: rows(node, FIRST.format("held"), token=author) == [["receive", 4]], what="rows")
 
 
 def test_uploads_that_never_end_take_their_tenants_places_only_until_their_clients_leave(node):
@@ -165,9 +164,7 @@ def test_uploads_that_never_end_take_their_tenants_places_only_until_their_clien
     finally:
         for link in links:
             link.close()
-    eventually(
-        lambda: not list(node.data_dir.glob("analytics/work/*")), timeout_s=30, what="no upload is left"
-    )
+    eventually(lambda: not list(node.data_dir.glob("analytics/work/*")), what="no upload is left")
     assert [send(node, "HEAD", "export")[0] for _ in range(5)] == [200] * 5
 
 
@@ -195,9 +192,7 @@ def test_a_tenant_has_so_many_logs_of_so_many_bytes_and_all_have_their_share_of_
 def test_every_voter_has_the_logs_also_one_that_is_new_was_away_or_has_a_damaged_file(tmp_path):
     def has(node, wanted):
         select = "SELECT workflow, count(*) FROM steps GROUP BY 1 ORDER BY 1"
-        eventually(
-            lambda: rows(node, select) == [[f"log/{name}", 12] for name in wanted], timeout_s=60, what="logs"
-        )
+        eventually(lambda: rows(node, select) == [[f"log/{name}", 12] for name in wanted], what="logs")
 
     def sync(*more):
         done = run_cli(

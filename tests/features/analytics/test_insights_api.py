@@ -13,8 +13,8 @@ import pytest
 from node.features.analytics.insights.anomalies import Anomalies, Anomaly
 from node.features.analytics.insights.shown import SCHEMAS, anomalies_object
 from node.features.analytics.insights.unusual import Finding, Release
-from tests.cluster_process import eventually
 from tests.node_process import node
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -72,7 +72,7 @@ def served(tmp_path_factory):
 @pytest.fixture(scope="module")
 def get(served):
     ask = Asker(served, "author")
-    eventually(lambda: ask("time?workflow=wages")["executions"] == 1, timeout_s=30, what="all are taken over")
+    eventually(lambda: ask("time?workflow=wages")["executions"] == 1, what="all are taken over")
     return ask
 
 

@@ -12,10 +12,10 @@ import pytest
 
 from node.features.analytics import limits
 from tests import small_disk
-from tests.cluster_process import eventually
 from tests.features.analytics.hands import QUICK, ask, processes, rows
 from tests.node_process import NodeProcess
 from tests.node_process import node as running
+from tests.waiting import eventually
 from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
 
@@ -42,9 +42,7 @@ def end_of(execution):
 def has(node, workflow, executions):
     """A loaded machine may take longer than a query waits."""
     eventually(
-        lambda: rows(node, COUNT.format(workflow)) == [[executions]],
-        timeout_s=60,
-        what=f"{executions} of {workflow}",
+        lambda: rows(node, COUNT.format(workflow)) == [[executions]], what=f"{executions} of {workflow}"
     )
 
 
@@ -73,7 +71,7 @@ def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let
             acme.run(QUICK | {"workflow_id": name})
         seen = "SELECT DISTINCT tenant, workflow FROM steps ORDER BY ALL"
         both = [["acme", "order"], ["acme", "salaries"]]
-        eventually(lambda: rows(node, seen, token=viewer) == both, timeout_s=60, what="both")
+        eventually(lambda: rows(node, seen, token=viewer) == both, what="both")
         assert ask(node, seen, token=viewer, all_tenants=True)["code"] == "forbidden"
         assert {tenant for tenant, _ in rows(node, seen)} == {"default"}
         assert {tenant for tenant, _ in rows(node, seen, all_tenants=True)} == {"acme", "default"}
@@ -94,9 +92,7 @@ def test_a_query_that_is_killed_or_takes_too_much_memory_costs_no_other(node):
         [idle] = processes(node, "reader")
         os.kill(idle, signal.SIGSTOP)
         doomed = threads.submit(ask, node, ENDLESS)
-        eventually(
-            lambda: "thaiyyal_analytics_queries_running 1" in metrics(node), timeout_s=20, what="it runs"
-        )
+        eventually(lambda: "thaiyyal_analytics_queries_running 1" in metrics(node), what="it runs")
         assert rows(node, "SELECT 2") == [[2]]
         os.kill(idle, signal.SIGKILL)
         assert (doomed.result()["status"], "has ended" in doomed.result()["detail"]) == (503, True)

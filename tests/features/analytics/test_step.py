@@ -18,12 +18,13 @@ from node.features.analytics.schema import Rows
 from node.worker.door import Door, StepRefused, Visit, may_pass
 from node.worker.messages import SegmentKind, TaskFrame
 from node.worker.user_steps import BUILTIN_NAMES
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.analytics.rig import tables_with
 from tests.level2_rig import level2, output
 from tests.marks_rig import options, person, register, run, step
 from tests.node_process import node, run_cli
 from tests.process.test_sealing import found_in_files
+from tests.waiting import eventually
 from workflow.catalogue.steps import ENTRIES
 from workflow.steps.base import StepType
 
@@ -61,7 +62,7 @@ def facts_in_history(served, id):
         return None
 
     served.request("POST", "/v1/analytics/sql", {"sql": "SELECT 1"})  # has the history written
-    return eventually(read, timeout_s=20, what="its record")
+    return eventually(read, what="its record")
 
 
 def test_the_example_of_the_catalogue_gives_what_it_says(served):

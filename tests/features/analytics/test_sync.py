@@ -11,11 +11,11 @@ from cli.analytics import syncing
 from cli.analytics.syncing import Wishes
 from cli.exits import Stop
 from node.features.analytics.schema import TABLES
-from tests.cluster_process import eventually
 from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, needs_others, send
 from tests.features.analytics.hands import QUICK, rows
 from tests.node_process import ROOT, run_cli
 from tests.node_process import node as running
+from tests.waiting import eventually
 from thaiyyal.analytics_files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
 from thaiyyal.connection import Connection
@@ -44,7 +44,7 @@ def node(tmp_path_factory):
                 for name, workflow in {"quick": QUICK, "slow": SLOW}.items():
                     client.batch([workflow | {"workflow_id": name}] * 3)
         count = "SELECT count(*) FROM executions"
-        eventually(lambda: rows(started, count, all_tenants=True) == [[12]], timeout_s=60, what="rows")
+        eventually(lambda: rows(started, count, all_tenants=True) == [[12]], what="rows")
         renew(started)
         yield started
 
@@ -186,7 +186,7 @@ async def test_a_damaged_file_of_the_voter_does_not_get_into_the_copy(node, tmp_
 @needs_others
 def test_polars_answers_ten_questions_of_the_copy_as_the_node_does(node, tmp_path):
     count = "SELECT count(*) FROM executions"
-    eventually(lambda: rows(node, count, all_tenants=True) == [[16]], timeout_s=60, what="rows")
+    eventually(lambda: rows(node, count, all_tenants=True) == [[16]], what="rows")
     done = run_cli("analytics", "sync", str(tmp_path), "--all-tenants", node=node)
     assert done.returncode == 0, done.stderr
     [answers] = asked_of_others(("polars", tmp_path))

@@ -7,8 +7,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.node_process import NodeProcess, node, run_cli
+from tests.waiting import eventually
 
 
 def records(process: NodeProcess, action: str, count: int = 1) -> list[dict[str, Any]]:
@@ -18,7 +19,7 @@ def records(process: NodeProcess, action: str, count: int = 1) -> list[dict[str,
         found = process.request("GET", f"/v1/audit?action={action}")["records"]
         return len(found) >= count and found[::-1]
 
-    return eventually(look, timeout_s=30, what=f"{count} of {action}")
+    return eventually(look, what=f"{count} of {action}")
 
 
 def cluster_of(directory: Path) -> str:
@@ -59,13 +60,10 @@ def test_each_node_tells_its_settings_and_a_recovered_cluster_where_it_comes_fro
             lambda: (
                 {each["target"] for each in records(first, "changeNodeSettings")} == {*cluster.ids.values()}
             ),
-            timeout_s=30,
             what="the settings of all nodes",
         )
         eventually(
-            lambda: cluster.members()["v1"]["vote"] in ("learner", "voter"),
-            timeout_s=30,
-            what="another node with the log",
+            lambda: cluster.members()["v1"]["vote"] in ("learner", "voter"), what="another node with the log"
         )
     before = cluster_of(first.data_dir)
     assert run_cli("recover", "--single", "--yes", "--data-dir", str(first.data_dir)).returncode == 0

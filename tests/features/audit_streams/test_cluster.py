@@ -10,10 +10,11 @@ import threading
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.audit_streams.receivers import HAS_RSYSLOG, NO_RSYSLOG, Collector, rsyslog, web
 from tests.node_process import node
 from tests.process.test_cluster_audit import start_some
+from tests.waiting import eventually
 from thaiyyal.client import ClientError
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG)]
@@ -65,7 +66,7 @@ def test_both_get_every_number_through_kills_of_leader_and_receivers(tmp_path, p
             def have_all():
                 return all(wanted <= set(each.numbers()) for each in receivers)
 
-            eventually(have_all, timeout_s=120, what=f"records 1 to {last}", every_s=0.2)
+            eventually(have_all, what=f"records 1 to {last}", every_s=0.2)
 
         def until_both(what, condition):
             eventually(lambda: all(map(condition, streams.list())), timeout_s=240, what=what, every_s=0.5)
@@ -85,13 +86,13 @@ def test_both_get_every_number_through_kills_of_leader_and_receivers(tmp_path, p
                     each.kill()
                 cluster.leader()
                 before = head()
-                eventually(lambda: head() > before + 10, timeout_s=60, what="records without a receiver")  # noqa: B023
+                eventually(lambda: head() > before + 10, what="records without a receiver")  # noqa: B023
                 for each in (*receivers, leader)[: 3 if SOAK else 2]:
                     each.start()
         until_they_have(last := head())
         if SOAK:
             for each in receivers:
-                eventually(lambda: each.marks()[-1]["up_to"] >= last, timeout_s=120, what="a mark", every_s=1)  # noqa: B023
+                eventually(lambda: each.marks()[-1]["up_to"] >= last, what="a mark", every_s=1)  # noqa: B023
                 assert each.marks()[-1]["sent"] == each.marks()[-1]["up_to"]
             assert len(client.audit.list(action="auditStreamDown")[0]) == 2
 
@@ -114,14 +115,9 @@ def test_a_backlog_that_the_disk_has_no_room_for_comes_from_the_archive_or_is_na
             is_through = status["archive"]["segments"] >= 29 if has_archive else status["gone"]
             return is_through and status["disk"]["bytes"] <= 10**6
 
-        eventually(has_made_room, timeout_s=120, what="room", every_s=0.5)
+        eventually(has_made_room, what="room", every_s=0.5)
         receiver.judge = lambda bodies: None
-        eventually(
-            lambda: streams.get("siem")["confirmed_up_to"] > 60_000,
-            timeout_s=120,
-            what="the backlog",
-            every_s=0.5,
-        )
+        eventually(lambda: streams.get("siem")["confirmed_up_to"] > 60_000, what="the backlog", every_s=0.5)
         stream = streams.get("siem")
         gone = [number for low, high in stream["gone"] for number in range(low, high + 1)]
         got = [number for number in receiver.numbers() if number <= stream["up_to"]]

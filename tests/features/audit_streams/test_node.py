@@ -10,9 +10,9 @@ import pytest
 
 from cli.audit_stream_health import findings
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually
 from tests.features.audit_streams.receivers import free_port, web
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
 pytestmark = pytest.mark.timeout(120)
@@ -53,9 +53,7 @@ def test_the_commands_make_show_and_end_a_stream_and_say_what_is_wrong(served, p
         secrets = ("--header-secret", "AUDIT_T", "--header", "X-Key", "--certificate-secret", "AUDIT_C")
         to = f"https://127.0.0.1:{receiver.port}/in"
         stream("put", "lake", "--to", to, "--ca", str(papers.folder / "ca.crt"), "--since", "1h", *secrets)
-        found = eventually(
-            lambda: client.audit.streams.get("lake")["refused"], timeout_s=30, what="a refusal"
-        )
+        found = eventually(lambda: client.audit.streams.get("lake")["refused"], what="a refusal")
         assert receiver.requests[0][2]["X-Key"] == "Splunk s3cret"
         said = stream("put", "siem", "--to", f"syslog+tls://127.0.0.1:{free_port()}")
         assert "does not get through: connection refused" in said or "not answered yet" in said
@@ -84,7 +82,7 @@ def test_a_tenant_has_streams_of_its_own_records_which_only_it_and_the_operator_
         assert shop.audit.streams.put("own", to, since=0.0)["of"] == "shop"
         bank.set_secret("AUDIT_BANK", "of the bank")
         shop.set_secret("AUDIT_SHOP", "of the shop")
-        eventually(lambda: "AUDIT_SHOP" in str(receiver.taken), timeout_s=30, what="its record")
+        eventually(lambda: "AUDIT_SHOP" in str(receiver.taken), what="its record")
         assert {each["tenant"] for each in receiver.taken if "mark" not in each} == {"shop"}
 
         assert bank.audit.streams.list() == ()

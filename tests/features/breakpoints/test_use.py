@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.ledger import Ledger, ledger
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.node_process import NodeProcess, node, run_cli
 from tests.process.test_debug import script
+from tests.waiting import eventually
 from thaiyyal import ApiError
 from thaiyyal.breakpoints import Breakpoint
 from thaiyyal.client import SyncClient, WaitsForAgreement
@@ -48,7 +48,7 @@ class Shop:
         def count() -> int:
             return sum(each.execution_id == id for each in self.client.breakpoints.get(point.id).held)
 
-        eventually(lambda: count() == steps, timeout_s=30, what="that it is held", every_s=0.01)
+        eventually(lambda: count() == steps, what="that it is held", every_s=0.01)
 
     def sent(self, name: str, id: str) -> list[Any]:
         """Once this execution has completed."""
@@ -127,9 +127,7 @@ def test_a_condition_that_fails_holds_nothing_and_is_shown_beside_its_breakpoint
     shop.order("problem")
     point = shop.client.breakpoints.add("problem", "charge", when='1 / input.total > 0 && "\x1b[2J" != ""')
     assert shop.sent("problem", shop.client.start(workflow_id="problem", inputs={"total": 0}).id)
-    problem = eventually(
-        lambda: shop.client.breakpoints.get(point.id).problem, timeout_s=30, what="a problem"
-    )
+    problem = eventually(lambda: shop.client.breakpoints.get(point.id).problem, what="a problem")
     listed = shop.cli("breakpoints", "list", "--workflow", "problem").stdout
     assert (problem[:40] in listed, "\x1b" in listed) == (True, False), listed
 
@@ -173,7 +171,7 @@ def test_a_fork_of_what_is_held_says_that_the_origin_will_run_too(shop: Shop) ->
     id = shop.held(shop.client.breakpoints.add("forked", "charge", most=1), total=3)
     status, _, err = script(shop.node, id, "fork")
     assert (status, f"thaiyyal-node cancel {id}" in err) == (0, True), err
-    assert eventually(lambda: shop.sink.of("forked"), timeout_s=30, what="its write")[0].body == {"total": 3}
+    assert eventually(lambda: shop.sink.of("forked"), what="its write")[0].body == {"total": 3}
 
 
 def test_a_viewer_only_looks_and_another_tenant_finds_nothing(shop: Shop) -> None:
@@ -248,9 +246,7 @@ def test_where_a_rule_wants_four_eyes_nothing_is_held_or_let_go_before_they_have
         request = request_of(operator.breakpoints.add, "guarded", "charge")
         assert operator.breakpoints.list(workflow_id="guarded") == ()
         shop.client.decisions.agree(request)
-        [point] = eventually(
-            lambda: operator.breakpoints.list(workflow_id="guarded"), timeout_s=30, what="it"
-        )
+        [point] = eventually(lambda: operator.breakpoints.list(workflow_id="guarded"), what="it")
         id = shop.held(point, total=1)
         request_of(operator.breakpoints.extend, point.id, for_s=9000)
         request_of(operator.breakpoints.remove, point.id)

@@ -20,10 +20,11 @@ from node.bundles.reading import ReadingOfBundle
 from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.state import decode_execution
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.bundles.planted import Planted, forms_of
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.unit.bundles.stepping import step_through
+from tests.waiting import eventually
 from thaiyyal import SyncClient
 from workflow import codec
 
@@ -225,7 +226,7 @@ def run_with_planted(cluster, admin, shop, it):
         letters = admin.get(f"/v1/dead-letters?execution={started['id']}")["dead_letters"]
         return next((each["id"] for each in letters if each["id"] != but), None)
 
-    eventually(waiting, timeout_s=60, what="the waits")
+    eventually(waiting, what="the waits")
     operated("pause", "paused")
     operated("resume", "resumed")
     operated("steps/later/skip", "skipped", value=[it.text("a given result"), it.whole("a given number")])
@@ -240,17 +241,17 @@ def run_with_planted(cluster, admin, shop, it):
         person.post(f"{path}/signals/approval:agree", payload=decision)
     first = letter()
     admin.post(f"/v1/dead-letters/{first}/redrive", input=it.text("an edited input"))
-    second = eventually(lambda: letter(but=first), timeout_s=60, what="the next letter")
+    second = eventually(lambda: letter(but=first), what="the next letter")
     admin.post(f"/v1/dead-letters/{second}/resolve", value=it.text("what resolves a letter"))
     assert admin.ended(started)["status"] == "completed"
 
     events = admin.get(f"{path}/history?limit=10000")["events"]
     at = next(each["seq"] for each in events if each["type"] == "execution_resumed")
     fork = operated("fork", "forked", at=at)
-    eventually(lambda: waiting(f"/v1/executions/{fork['id']}"), timeout_s=60, what="the waits of the fork")
+    eventually(lambda: waiting(f"/v1/executions/{fork['id']}"), what="the waits of the fork")
     people[0].post(f"/v1/executions/{fork['id']}/cancel", reason=it.text("why cancelled"))
     admin.ended(fork)
-    eventually(lambda: admin.get(f"{path}/logs")["lines"], timeout_s=60, what="the logs")
+    eventually(lambda: admin.get(f"{path}/logs")["lines"], what="the logs")
     return started["id"], fork["id"]
 
 
@@ -390,7 +391,7 @@ def test_marked_values_are_masks_for_a_viewer_on_record_for_who_sees_them_and_go
     assert decode_execution(unpacked(file).sources[id].record).key_rows is None
 
     admin.post("/v1/data/erasures", subject=it["email"] + "@example.org", why="asked", now=True)
-    eventually(lambda: "erased" in str(admin.inputs({"id": id})), timeout_s=60, what="the erasure")
+    eventually(lambda: "erased" in str(admin.inputs({"id": id})), what="the erasure")
     assert it.found_in(export(admin, id, values="*")) == {"n"}
 
 

@@ -18,7 +18,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
+from tests.waiting import eventually
 from thaiyyal.answers import ExecutionFailed
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
@@ -176,7 +177,7 @@ def waits_for(client: SyncClient, workflow: Json, code: str) -> None:
         assert code in [each["code"] for each in why["reasons"]], why
         return True
 
-    eventually(waits, timeout_s=20, what=code)
+    eventually(waits, what=code)
     client.cancel(id)
 
 
@@ -203,11 +204,7 @@ def test_a_paused_queue_or_worker_is_an_obstacle_until_it_goes_on(
     pause = f"/v1/cluster/members/{cluster.ids['w0']}/pause"
     cluster.nodes["v0"].request("POST", pause, {})
     assert obstacles(client, workflow) == [("policy.queue", "workers_paused")]
-    eventually(
-        lambda: ("net", 0) in [(q["name"], q["slots"]) for q in client.queues()],
-        timeout_s=20,
-        what="no slots",
-    )
+    eventually(lambda: ("net", 0) in [(q["name"], q["slots"]) for q in client.queues()], what="no slots")
     waits_for(client, workflow, "workers_paused")
     cluster.nodes["v0"].request("POST", pause, {"on": False})
     assert obstacles(client, workflow) == []

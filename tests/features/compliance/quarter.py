@@ -18,11 +18,11 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.issuer import running_issuer
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.node_process import node
 from tests.ssh_keys import Key
+from tests.waiting import eventually
 
 DAY = 86_400
 DAYS = 90
@@ -70,7 +70,7 @@ class Company:
     def record(self, action, query=""):
         """The number of the newest of these."""
         found = lambda: self.root.get(f"/v1/audit?limit=1&action={action}{query}")["records"]  # noqa: E731
-        return eventually(found, timeout_s=30, what=action)[0]["number"]
+        return eventually(found, what=action)[0]["number"]
 
     def wrong(self, check, action=None, query=""):
         self.put[check].append(action and self.record(action, query))
@@ -177,11 +177,7 @@ def live_through(it: Company) -> None:
     it.wrong("workflows-signed", "registerWorkflow")
     ada.register("waits", flow(step("a", "wait_signal", name="go")))
     waits = ada.start("waits", {})
-    eventually(
-        lambda: _passes(lambda: ada.post(f"/v1/executions/{waits['id']}/steps/a/skip")),
-        timeout_s=30,
-        what="a",
-    )
+    eventually(lambda: _passes(lambda: ada.post(f"/v1/executions/{waits['id']}/steps/a/skip")), what="a")
     it.wrong("skips-agreed", "skipStep")
 
     it.on(30)
@@ -208,7 +204,7 @@ def live_through(it: Company) -> None:
             with pytest.raises(Refused):
                 who.get("/v1/access/tokens")
     refused = lambda: it.root.get("/v1/audit?action=listApiTokens&refused=1")["records"]  # noqa: E731
-    eventually(lambda: len(refused()) == 29, timeout_s=30, what="the refusals")
+    eventually(lambda: len(refused()) == 29, what="the refusals")
     it.wrong("failed-logins", "listApiTokens", "&who=anonymous")
     it.wrong("denied-calls", "listApiTokens", "&who=fin")
 
@@ -253,9 +249,7 @@ def backup(it: Company) -> None:
     known = len(it.root.get("/v1/audit?action=getBackup")["records"])
     with urlopen(f"{it.node.address}/v1/cluster/backup", timeout=30) as answer:
         answer.read()
-    eventually(
-        lambda: len(it.root.get("/v1/audit?action=getBackup")["records"]) > known, timeout_s=30, what="it"
-    )
+    eventually(lambda: len(it.root.get("/v1/audit?action=getBackup")["records"]) > known, what="it")
 
 
 def _passes(call) -> bool:

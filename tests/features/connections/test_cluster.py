@@ -12,11 +12,12 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests import forks
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.door_rig import one_step, put_rules, run
 from tests.features.connections.rig import cli, echoing, key_file
 from tests.node_process import node, run_cli
 from tests.terminal import Screen
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError, WaitsForAgreement
 
@@ -112,9 +113,7 @@ def test_a_terminal_shows_nothing_of_a_secret_and_no_piece_of_one_is_kept(voter,
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), screen.theirs)
         process = subprocess.Popen(["setsid", "--ctty", *command], **streams)
         try:
-            eventually(
-                lambda: "token:" in screen.text() and not screen.echoes, timeout_s=30, what="the question"
-            )
+            eventually(lambda: "token:" in screen.text() and not screen.echoes, what="the question")
             screen.type(keys)
             assert (process.wait(30) == 0) == (said == "kept")
         finally:

@@ -6,10 +6,11 @@ import base64
 import json
 from urllib.error import HTTPError
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.door_rig import one_step, run
 from tests.features.connections.rig import cli, key_file
 from tests.node_process import run_cli
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 
 CORE = "Zq7vK2xw9Lm4"  # no encoding of URLs, JSON or Python changes it
@@ -170,7 +171,6 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
         for path in ("/v1/schedules/me", "/v1/schedules/short"):
             eventually(
                 lambda path=path: "ValueError: [secret" in str(ask("GET", path)["trigger"]["last_error"]),
-                timeout_s=30,
                 what="the error of its second reading",
                 every_s=0.2,
             )

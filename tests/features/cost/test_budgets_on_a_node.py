@@ -10,10 +10,11 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.decisions_rig import ask, deciding
 from tests.features.analytics.test_goals_and_saved_on_a_node import Person, workflow
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -78,7 +79,7 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
         id = ann.do("GET", f"{BUDGETS}/shop:month")["notices"][0]["execution_id"]
         return id and ann.do("GET", f"/v1/executions/{id}").get("final_output")
 
-    assert "0.4 of 0.40 EUR are spent" in eventually(told, timeout_s=20, what="its notice")
+    assert "0.4 of 0.40 EUR are spent" in eventually(told, what="its notice")
     [raised] = json.loads(cost(served, "budget shop --month 5 --except-priority none --json"))
     assert [raised[name] for name in ("state", "warn", "notify", "except_priority")] == [
         "free",
@@ -211,9 +212,7 @@ def test_a_budget_of_one_holds_finishes_and_lets_go_through_a_change_of_leader(t
         for _ in range(3):
             start(first, "order", wait_s=20)
         eventually(
-            lambda: first.request("GET", f"{BUDGETS}/default:month")["state"] == "used_up",
-            timeout_s=30,
-            what="the verdict",
+            lambda: first.request("GET", f"{BUDGETS}/default:month")["state"] == "used_up", what="the verdict"
         )
         held = [start(first, "order") for _ in range(3)]
         first.kill()

@@ -14,9 +14,9 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
-from tests.cluster_process import eventually
 from tests.features.cost import metering_steps
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -55,16 +55,14 @@ class Person:
     def run(self, id, workflow, **tags):
         self.ask("/v1/workflows", {"id": id, "workflow": workflow})
         path = "/v1/executions/" + self.ask("/v1/executions", {"workflow_id": id, "tags": tags})["id"]
-        eventually(lambda: self.ask(path)["status"] == "completed", timeout_s=30, what="it completes")
+        eventually(lambda: self.ask(path)["status"] == "completed", what="it completes")
 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
     options = ("--slots", "2", "--labels", f"class={FORMULA}", "--load", metering_steps.__name__)
     with node(tmp_path_factory.mktemp("reports") / "n", *options) as running:
-        eventually(
-            lambda: running.request("GET", "/v1/cost")["unpriced"]["nodes"], timeout_s=30, what="nodes count"
-        )
+        eventually(lambda: running.request("GET", "/v1/cost")["unpriced"]["nodes"], what="nodes count")
         with pytest.raises(HTTPError, match="409"):
             running.request("GET", "/v1/cost/export")
         assert run_cli("cost", "prices", "set", str(EXAMPLE), node=running).returncode == 0
@@ -77,7 +75,6 @@ def served(tmp_path_factory):
                 line["what"] != "not_in_tables"
                 for line in running.request("GET", "/v1/cost?by=step")["lines"]
             ),
-            timeout_s=30,
             what="the tables have them",
         )
         yield running

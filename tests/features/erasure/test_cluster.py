@@ -15,8 +15,9 @@ import pytest
 from node.coordinator.state.key_rows import decode_row
 from node.features.audit.verify import read_authorities
 from node.features.erasure.receipts import verified
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.marked import Person, flow, node_options, step
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -76,7 +77,7 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
     live = admin.start("waits", {"email": who, "file": {"$payload": upload["payload"]}})
     ended = [admin.run("ends", {"email": who}) for _ in range(ENDED)]
     bystander = admin.run("ends", {"email": "other@example.org"})
-    row = eventually(lambda: stored_row(leader, live), timeout_s=30, what="a flush")
+    row = eventually(lambda: stored_row(leader, live), what="a flush")
     secrets = row.seed, row.subjects, who.encode()
     assert all(files_with(cluster, each) for each in secrets)
 
@@ -87,10 +88,10 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
             leader.kill()
     else:
         path = f"/v1/data/erasures/{admin.but(**once).post('/v1/data/erasures', **body)['id']}"
-        eventually(lambda: STEPS[moment](admin.get(path)), timeout_s=60, what=moment, every_s=0.001)
+        eventually(lambda: STEPS[moment](admin.get(path)), what=moment, every_s=0.001)
         leader.kill()
 
-    listed = eventually(lambda: other.get("/v1/data/erasures"), timeout_s=60, what="a new leader")["items"]
+    listed = eventually(lambda: other.get("/v1/data/erasures"), what="a new leader")["items"]
     if moment not in [each["why"] for each in listed]:
         assert moment == "sent", "it was acknowledged"
         assert other.inputs(ended[0]) == {"email": who}
@@ -102,10 +103,10 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
         return erasure["receipt"] or [each["names"] for each in erasure["waits_for"]] == [[dead]]
 
     if IS_LONG:
-        eventually(only_the_dead_one_is_missing, timeout_s=60, what="the scrubs of the others")
+        eventually(only_the_dead_one_is_missing, what="the scrubs of the others")
         assert not (other.get(path)["receipt"] and files_with(cluster, *secrets))
     leader.start()
-    document = eventually(lambda: other.get(path)["receipt"], timeout_s=60, what="the receipt")
+    document = eventually(lambda: other.get(path)["receipt"], what="the receipt")
 
     assert files_with(cluster, *secrets) == []
     authorities = read_authorities((leader.data_dir / "security/ca.crt").read_bytes())
@@ -128,4 +129,4 @@ def test_neither_a_worker_nor_a_node_that_never_had_the_log_is_waited_for(cluste
         asked = client.erasure.erase("last@example.org", why="request", now=True)
         assert len(client.erasure.wait(asked.id, timeout_s=60).receipt["receipt"]["voters"]) == 3
         client.erasure.scrub()
-        eventually(lambda: not client.erasure.last_scrub().waits_for, timeout_s=60, what="the scrub")
+        eventually(lambda: not client.erasure.last_scrub().waits_for, what="the scrub")

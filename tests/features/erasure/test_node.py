@@ -9,10 +9,10 @@ import jsonschema
 import pytest
 
 from cli.main import main
-from tests.cluster_process import eventually
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.node_process import node
 from tests.process.test_sealing import found_in_files
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -65,7 +65,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     admin.post(f"/v1/executions/{origin['id']}/signals/go")
     admin.ended(origin)
     admin.post(f"/v1/executions/{origin['id']}/fork", from_step="b")
-    eventually(lambda: "live: 3 " in data(f"erase {ann} --dry-run"), timeout_s=30, what="the child")
+    eventually(lambda: "live: 3 " in data(f"erase {ann} --dry-run"), what="the child")
     check(admin, admin.post("/v1/data/erasures", subject=ann, dry_run=True), "ErasurePreview")
     assert "data_shared" in data(f"erase {ann} --why request", 4)
 
@@ -110,7 +110,7 @@ def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admi
 
     are_gone()
     assert "waits for the end of the hold a" in data(f"erase {bob} --why request --now", 7)
-    eventually(lambda: are_gone(other), timeout_s=60, what="retention", every_s=0.3)
+    eventually(lambda: are_gone(other), what="retention", every_s=0.3)
     assert [admin.ended(each)["status"] for each in held] == ["completed"] * 3
     assert admin.inputs(held[0]) == {"email": "[personal, held]"}
     with admin.node.client() as client:
@@ -120,7 +120,7 @@ def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admi
         assert client.erasure.withdraw(erasure.id).status == "withdrawn"
     for name in "abc":
         data(f"hold release {name}")
-    eventually(lambda: are_gone(*held), timeout_s=60, what="retention", every_s=0.3)
+    eventually(lambda: are_gone(*held), what="retention", every_s=0.3)
 
 
 def test_a_shorter_time_says_what_goes_and_a_class_in_use_stays(admin, data):
@@ -131,15 +131,11 @@ def test_a_shorter_time_says_what_goes_and_a_class_in_use_stays(admin, data):
     check(admin, seen, "DataClasses")
     assert [each["may_read"] for each in seen["items"]] == [False] * 4
     assert "used by pays" in data("class delete salary", 4)
-    eventually(
-        lambda: "1 execution" in data("class put salary --keep 1s --dry-run"), timeout_s=30, what="age"
-    )
+    eventually(lambda: "1 execution" in data("class put salary --keep 1s --dry-run"), what="age")
     assert "1 execution will lose" in data("class put salary --keep 1s", 2)
     kept = json.loads(data("class put salary --keep 1s --yes --json"))
     assert (kept["about"], kept["may_read"]) == ("pay", True)
-    eventually(
-        lambda: "[salary, erased" in str(admin.ended(paid)["final_output"]), timeout_s=30, what="the sweep"
-    )
+    eventually(lambda: "[salary, erased" in str(admin.ended(paid)["final_output"]), what="the sweep")
     admin.send("DELETE", "/v1/workflows/pays")
     data("class delete salary")
 
@@ -161,7 +157,7 @@ def test_a_call_that_waits_for_a_second_person_has_no_name_in_it(admin):
         assert agrees.get(f"/v1/decisions/{waiting}")["request"]["body"]["subject"] == fingerprint
         agrees.post(f"/v1/decisions/{waiting}/agree")
         assert fingerprint not in json.dumps(asks.get(f"/v1/decisions/{waiting}"))
-    eventually(lambda: shop.inputs(started) == {"email": "[personal, held]"}, timeout_s=30, what="both calls")
+    eventually(lambda: shop.inputs(started) == {"email": "[personal, held]"}, what="both calls")
     assert admin.post("/v1/data/erasures", subject=fingerprint, dry_run=True)["found"]["executions"] == 0
     assert found_in_files(admin.node.data_dir.parent, "xyzzy") == []
 

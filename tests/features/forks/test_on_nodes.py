@@ -5,11 +5,12 @@ import os
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.node_process import node, run_cli
 from tests.process.test_sealing import found_in_files
 from tests.process.test_workflows_of_packages import SOURCE
+from tests.waiting import eventually
 from tests.wheels import make_wheel
 
 pytestmark = [
@@ -139,7 +140,7 @@ def test_erasing_reaches_a_fork_that_has_rounds_of_the_person_and_no_more_are_ma
             return ""
 
     paths = [at(each, more) for each in (origin, done, held) for more in ("?steps=1", "/at/last?path=0")]
-    eventually(lambda: not any(who in shown(path) for path in paths), timeout_s=30, what="erased")
+    eventually(lambda: not any(who in shown(path) for path in paths), what="erased")
     assert admin.ended(held)["status"] == "terminated"
     for each in (origin, done):
         for dry_run in (False, True):

@@ -14,10 +14,11 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.marks_rig import options, person, register, run, step
 from tests.node_process import NodeProcess, node, run_cli
 from tests.process.test_sealing import found_in_files
+from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
 pytestmark = pytest.mark.timeout(240)
@@ -66,7 +67,7 @@ def run_everything(node: NodeProcess) -> list[str]:
     assert WHO in view["error"]["message"], view["error"]
     fork = node.request("POST", f"/v1/executions/{id}/fork", {"from_step": "each"})["id"]
     assert get(node, fork)["status"] == "failed"
-    eventually(lambda: get(node, id, "/logs")["lines"], timeout_s=20, what="its line")
+    eventually(lambda: get(node, id, "/logs")["lines"], what="its line")
     return [id, fork, node.request("GET", "/v1/executions?workflow=inner")["executions"][0]["id"]]
 
 
@@ -94,11 +95,7 @@ def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: NodeProcess)
         again = client.marks.reseal("all")
         assert (again.sealed, again.unchanged) == (0, 3)
         client.erasure.erase(WHO, why="asked")
-    eventually(
-        lambda: WHO not in json.dumps([served.request("GET", path) for path in paths]),
-        timeout_s=20,
-        what="erased",
-    )
+    eventually(lambda: WHO not in json.dumps([served.request("GET", path) for path in paths]), what="erased")
 
 
 def test_a_retry_goes_on_at_the_item_that_has_failed(served: NodeProcess, tmp_path: Path) -> None:
@@ -199,7 +196,7 @@ def test_a_big_value_stays_while_another_execution_has_it(served: NodeProcess) -
             client.marks.put(name, inputs={"who": "health"})
             assert client.marks.reseal(name).sealed == 1
             assert get(served, id)["final_output"] == big
-    eventually(lambda: not found_in_files(served.data_dir, big[:100]), timeout_s=20, what="its file to go")
+    eventually(lambda: not found_in_files(served.data_dir, big[:100]), what="its file to go")
 
 
 def test_a_class_has_its_time_from_the_end_of_the_execution(served: NodeProcess) -> None:
@@ -208,11 +205,9 @@ def test_a_class_has_its_time_from_the_end_of_the_execution(served: NodeProcess)
     served.request("PUT", "/v1/data/classes/brief", {"keep_s": 1})
     with served.client() as client:
         client.marks.put("brief", inputs={"who": "brief"})
-        eventually(
-            lambda: client.marks.reseal("brief", dry_run=True).past_time, timeout_s=20, what="its time"
-        )
+        eventually(lambda: client.marks.reseal("brief", dry_run=True).past_time, what="its time")
         client.marks.reseal("brief")
-        eventually(lambda: "erased" in get(served, id)["final_output"], timeout_s=20, what="its end")
+        eventually(lambda: "erased" in get(served, id)["final_output"], what="its end")
         client.marks.put("brief", inputs={"who": "brief", "more": "health"})
         assert client.marks.reseal("brief").sealed == 1
     assert get(served, id, "/definition")["inputs"]["more"] == "x"
@@ -234,7 +229,7 @@ def test_a_retry_at_the_same_time_is_not_lost(served: NodeProcess, tmp_path: Pat
         client.marks.put("race", inputs={"who": "health"})
         resealing = beside.submit(client.marks.reseal, "race")
         for id in ids:
-            eventually(partial(retried, id), timeout_s=20, what="its retry")
+            eventually(partial(retried, id), what="its retry")
         resealing.result()
         assert {get(served, id)["final_output"] for id in ids} == {"ann"}
         client.marks.reseal("race")
@@ -254,19 +249,14 @@ def test_through_a_killed_leader_that_comes_back_by_a_snapshot(tmp_path: Path) -
             client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
             resealing = beside.submit(client.marks.reseal, "all")
             first = f"/v1/executions/{ids[0]}"
-            eventually(
-                lambda: viewer("GET", first)["final_output"] != WHO,
-                timeout_s=30,
-                what="a seal",
-                every_s=0.005,
-            )
+            eventually(lambda: viewer("GET", first)["final_output"] != WHO, what="a seal", every_s=0.005)
             leader.kill()
             assert resealing.result().failed == 0
             assert run_cli("data", "reseal", "all", node=other, timeout_s=120).returncode == 7
             assert found_in_files(leader.data_dir, WHO)
             leader.start()
             leader.wait_event("coordinator.history_complete")
-            eventually(lambda: not client.erasure.last_scrub().waits_for, timeout_s=60, what="its scrub")
+            eventually(lambda: not client.erasure.last_scrub().waits_for, what="its scrub")
             assert client.erasure.preview(WHO).found.executions == len(ids)
         assert [each for voter in cluster.alive() for each in found_in_files(voter.data_dir, WHO)] == []
         assert {get(leader, id)["node_results"]["echo"] for id in ids} == {WHO}

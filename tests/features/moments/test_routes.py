@@ -11,8 +11,9 @@ from urllib.request import urlopen
 import jsonschema
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -187,7 +188,7 @@ def test_nothing_tells_of_a_marked_value_but_to_who_may_see_it_and_to_nobody_onc
     assert reads() == before
 
     admin.post("/v1/data/erasures", subject=ANN, why="asked", now=True)
-    eventually(lambda: "erased" in admin.inputs({"id": id})["email"], timeout_s=60, what="the erasure")
+    eventually(lambda: "erased" in admin.inputs({"id": id})["email"], what="the erasure")
     assert "erased" in admin.post(f"{path}/evaluate", expression="inputs.email")["value"]
     assert not re.search("xyzzy|de8937", everything(admin))
 

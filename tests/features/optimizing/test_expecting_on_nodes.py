@@ -10,10 +10,11 @@ import pytest
 
 from benchmarks.optimizing import ends
 from tests.cluster_load import kill
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.analytics.test_goals_and_saved_on_a_node import Person
 from tests.ledger import Behaviour, ledger
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(300)
@@ -37,7 +38,7 @@ def test_the_api_the_client_graphql_and_the_commands_tell_an_expected_end(tmp_pa
         run_all(client, "order", [{"rest": "10ms"}] * 20)
         started = client.start(workflow_id="order", inputs={"rest": "1h"})
         assert "expected_end" not in started.raw
-        end = eventually(lambda: client.get(started.id).expected_end, timeout_s=120, what="an expected end")
+        end = eventually(lambda: client.get(started.id).expected_end, what="an expected end")
         for each in (end.earliest, end.latest):
             assert (
                 3599

@@ -9,9 +9,10 @@ from collections import Counter
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.optimizing.rig import flow, step
 from tests.node_process import node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(600)
@@ -42,7 +43,7 @@ def suggested(client, id, title):
             (s["number"] for s in client.optimizing.look(id)["suggestions"] if title in s["title"]), None
         )
 
-    return eventually(look, timeout_s=60, what=title)
+    return eventually(look, what=title)
 
 
 def planted(client, id):
@@ -113,7 +114,7 @@ def test_auto_begins_a_release_of_what_a_look_has_found(served):
             run(client, "alone", ["well"] * 15 + ["hangs"] + ["well"] * 15)
         client.optimizing.set_auto("alone", True)
         suggested(client, "alone", "timeout 5s -> ")
-        release = eventually(lambda: client.releases.labels("alone").running, timeout_s=30, what="a release")
+        release = eventually(lambda: client.releases.labels("alone").running, what="a release")
         assert (release.share, release.reason.startswith("auto: suggestion 1")) == (5, True)
 
 

@@ -16,9 +16,9 @@ from jsonschema import Draft202012Validator, FormatChecker
 
 from cli.main import main
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node
 from tests.process.test_sealing import edge, step
+from tests.waiting import eventually
 from thaiyyal import File, SyncClient
 from thaiyyal.client import ApiError, WaitsForAgreement
 
@@ -111,12 +111,8 @@ def ids(client: SyncClient) -> dict[str, str]:
     }
     client.run(workflow_id="refund", inputs={"email": BOB})
     client.signal(found["claim"], "paid", {"sum": 40})
-    eventually(lambda: len(client.logs(found["letters"])) == 2, timeout_s=30, what="the lines have come")
-    eventually(
-        lambda: client.people.find(ANN)["totals"]["dead_letters"],
-        timeout_s=30,
-        what="the claim is a dead letter",
-    )
+    eventually(lambda: len(client.logs(found["letters"])) == 2, what="the lines have come")
+    eventually(lambda: client.people.find(ANN)["totals"]["dead_letters"], what="the claim is a dead letter")
     return found
 
 
@@ -321,7 +317,6 @@ def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncCl
     client.people.export(ANN, tmp_path / "a.zip")
     eventually(
         lambda: all(client.audit.list(action=each)[0] for each in ("findPerson", "exportPerson")),
-        timeout_s=30,
         what="records",
     )
     with (
@@ -477,11 +472,11 @@ def test_who_is_held_is_barred_and_who_is_erased_is_not_found(client: SyncClient
     id = client.run(workflow_id="letters", inputs={"people": people, "sender": "club"}).id
     client.erasure.hold("case", subject="di@example.org", why="court")
     client.erasure.erase("di@example.org", why="asked", shared=True)
-    eventually(lambda: client.people.find("di@example.org")["totals"]["barred"], timeout_s=30, what="barred")
+    eventually(lambda: client.people.find("di@example.org")["totals"]["barred"], what="barred")
     with pytest.raises(ApiError, match="data:held"):
         client.people.export("di@example.org", tmp_path / "a.zip")
     client.erasure.release("case")
-    eventually(lambda: not client.people.find("di@example.org")["items"], timeout_s=30, what="erased")
+    eventually(lambda: not client.people.find("di@example.org")["items"], what="erased")
     client.people.export("club", tmp_path / "a.zip")
     assert values_of(unpacked(tmp_path / "a.zip")[0], id) == {}
     client.people.export("ed@example.org", tmp_path / "a.zip", shared=True)

@@ -12,8 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from cli.main import commands
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.door_rig import door_node, one_step, put_rules, run
+from tests.waiting import eventually
 from tests.walls import needs_walls
 from thaiyyal.client import SyncClient
 
@@ -163,7 +164,7 @@ def test_a_refusal_that_the_step_has_caught_is_told_everywhere_with_its_rule(ser
         records = served.request("GET", "/v1/audit?action=secret")["records"]
         return [(each["who"], each["target"], each["outcome"]) for each in records]
 
-    eventually(audited, timeout_s=20, what="the audit log has it")
+    eventually(audited, what="the audit log has it")
     assert ("step:payroll/peek", "shop", "step_refused") in audited()
     put_rules(served, rule)
     assert [use["now"] for use in reach(served, "payroll")["uses"]] == ["yes", "no"]
@@ -268,13 +269,9 @@ def test_what_a_worker_has_seen_outlives_the_leader(tmp_path, ports):
         put_rules(leader, 'forbid (principal, action == Action::"secret", resource == Secret::"bank");')
         run(leader, "far", one_step("s", "await_knock", port=ports[0]))
         found = run(leader, "far", one_step("s", "try_secret", names=["bank"]))
-        eventually(
-            lambda: len(things(leader, "far")) == 2 and refused(leader, found),
-            timeout_s=20,
-            what="it is told",
-        )
+        eventually(lambda: len(things(leader, "far")) == 2 and refused(leader, found), what="it is told")
         leader.kill()
-        eventually(cluster.leader, timeout_s=30, what="another one leads")
+        eventually(cluster.leader, what="another one leads")
         assert things(worker, "far") == [
             ("s", "connect", f"localhost:{ports[0]}", False),
             ("s", "secret", "bank", True),

@@ -17,9 +17,10 @@ from urllib.request import urlopen
 import pytest
 
 from node.sites import MAY_BE_CUT_OFF
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.forks import AS_SCRIPT
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import ApiError
 from thaiyyal.regions import Regions
 
@@ -52,9 +53,7 @@ def view(node: NodeProcess) -> Regions:
 
 
 def until(node: NodeProcess, holds: Any) -> Regions:
-    return eventually(
-        lambda: holds(found := view(node)) and found, timeout_s=60, what="the view", every_s=0.2
-    )
+    return eventually(lambda: holds(found := view(node)) and found, what="the view", every_s=0.2)
 
 
 def test_a_node_without_a_region_says_how_to_begin_and_has_no_word_of_regions_elsewhere(
@@ -173,7 +172,6 @@ def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluste
         asked = [at_once.submit(seen_by, name) for name in ("us", "w")]
         eventually(
             lambda: MAY_BE_CUT_OFF in cluster.nodes["us"].request("GET", "/v1/cluster")["next"],
-            timeout_s=60,
             what="a warning of a second cluster",
         )
         views = [each.result() for each in asked]

@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.node_process import run_cli
 from tests.regions_rig import regions
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -61,7 +62,7 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
 
         cluster.nodes["w0"].kill()
         away = client.start(chain(1, region="us-east")).id
-        eventually(lambda: client.why(away)["reasons"][0]["code"] == "region_away", timeout_s=20, what="away")
+        eventually(lambda: client.why(away)["reasons"][0]["code"] == "region_away", what="away")
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="five nodes in namespaces")

@@ -18,13 +18,14 @@ import pytest
 
 from node.features.schedules.definition import DefinitionInvalid, definition_of
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.cluster_process import Cluster, running_cluster
 from tests.login import headers as login
 from tests.node_process import NodeProcess
 from tests.otlp import Receiver, receiver
 from tests.process.test_sealing import found_in_files
 from tests.unit.api.senders.test_challenges import SLACK as SLACK_ASKS
 from tests.unit.api.senders.test_signatures import GITHUB, SLACK, STRIPE
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -376,7 +377,7 @@ def test_who_cannot_wait_for_the_result_is_taken_nevertheless(cluster: Cluster) 
 
         ask(cluster, "POST", "/v1/queues/default/pause")
         try:
-            [first, *_] = eventually(answered, timeout_s=30, what="one that does not wait", every_s=0.1)
+            [first, *_] = eventually(answered, what="one that does not wait", every_s=0.1)
         finally:
             ask(cluster, "POST", "/v1/queues/default/resume")
         assert first.result().status == 202
@@ -418,9 +419,7 @@ def test_deliveries_that_a_dying_leader_took_or_lost_count_once_when_they_are_re
         if number == 50:
             leader.kill()
         headers = by_github(body, "a secret", f"delivery {number}")
-        taken = eventually(
-            lambda: (got := send(to.url, body, headers)).status == 202 and got, timeout_s=60, what="202"
-        )
+        taken = eventually(lambda: (got := send(to.url, body, headers)).status == 202 and got, what="202")
         again = send(to.url, body, headers).json()
         assert again["repeated"], again
         assert again["execution_id"] == taken.json()["execution_id"]
@@ -448,20 +447,16 @@ def test_neither_addresses_nor_what_was_sent_can_be_found_on_a_node(
         records = ask(cluster, "GET", "/v1/audit")["records"]
         return {each["action"]: each for each in records if each["who"] == f"hook:{to.name}"}
 
-    records = eventually(
-        lambda: len(found := told()) == 2 and found, timeout_s=30, what="both in the audit log"
-    )
+    records = eventually(lambda: len(found := told()) == 2 and found, what="both in the audit log")
     assert records["startExecution"]["target"] == taken.json()["execution_id"]
     refused = records["sendToHook"]
     assert (refused["target"], refused["outcome"]) == (f"{TENANT} {to.name}", "signature_invalid")
     assert {each["from"] for each in records.values()} == {"127.0.0.1"}
 
     route = "POST /v1/hooks/{tenant}/{name}/{key}"
-    spans = eventually(
-        lambda: len(found := collector.named(route)) == 2 and found, timeout_s=30, what="both spans"
-    )
+    spans = eventually(lambda: len(found := collector.named(route)) == 2 and found, what="both spans")
     assert key not in str(spans)
-    [run] = eventually(lambda: collector.named("execution body"), timeout_s=30, what="the execution's span")
+    [run] = eventually(lambda: collector.named("execution body"), what="the execution's span")
     assert run.trace_id == traced["Traceparent"][3:35]
     for node in cluster.alive():
         assert key not in send(f"{node.address}/metrics", None, login(node.address), "GET").body.decode()

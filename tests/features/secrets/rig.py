@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.cluster_process import eventually
 from tests.door_rig import one_step
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 STEPS = "tests.features.secrets.steps"
 
@@ -33,7 +33,7 @@ def ended(served: NodeProcess, id: str) -> Any:
         found = served.request("GET", f"/v1/executions/{id}")
         return found if found["finished_at"] else None
 
-    return eventually(look, timeout_s=45, what=f"the end of {id}")
+    return eventually(look, what=f"the end of {id}")
 
 
 def waits(served: NodeProcess, id: str, words: str) -> Any:
@@ -45,4 +45,4 @@ def waits(served: NodeProcess, id: str, words: str) -> Any:
         assert (reason.get("code"), words in reason["text"]) == ("secret_store", True), why
         return reason
 
-    return eventually(look, timeout_s=45, what="a wait for the store")
+    return eventually(look, what="a wait for the store")

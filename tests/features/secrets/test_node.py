@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner
 
 from cli.main import commands
-from tests.cluster_process import eventually
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.features.secrets.rig import STEPS, ended, hurried, link, start, waits
 from tests.node_process import run_cli
+from tests.waiting import eventually
 
 PROGRAM = """#!/bin/sh
 cd "$(dirname "$0")"
@@ -186,7 +186,7 @@ def test_tasks_wait_beyond_their_limits_for_a_store_and_keep_no_other_from_runni
         waits(served, id, "the line is dead")
     assert read(served, "others") == "others"
     asked = len((folder / "asked").read_text().split())
-    eventually(lambda: len((folder / "asked").read_text().split()) > asked, timeout_s=30, what="another try")
+    eventually(lambda: len((folder / "asked").read_text().split()) > asked, what="another try")
     away.unlink()
     found = {name: ended(served, id) for name, id in ids.items()}
     assert [each["error"] for each in found.values()] == [None] * 5

@@ -11,12 +11,13 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import psycopg
 import pytest
 
-from tests.cluster_process import Cluster, eventually
+from tests.cluster_process import Cluster
 from tests.door_rig import one_step, put_rules, run
 from tests.features.secrets.rig import STEPS, ended, hurried, link, start, waits
 from tests.node_process import node
 from tests.postgres import POSTGRES, postgres
 from tests.vault_server import VAULT, vault
+from tests.waiting import eventually
 from tests.walls import WALLED, WHY_NO_WALLS
 
 pytestmark = pytest.mark.skipif(VAULT is None or POSTGRES is None, reason="needs vault and postgres")
@@ -97,9 +98,7 @@ def paying(served, database, folder, **data):
 
 
 def login_of(folder, attempt):
-    return eventually(
-        lambda: json.loads((folder / f"login-{attempt}").read_text()), timeout_s=45, what="a login"
-    )
+    return eventually(lambda: json.loads((folder / f"login-{attempt}").read_text()), what="a login")
 
 
 def leases(store):
@@ -141,9 +140,7 @@ def test_each_attempt_has_a_login_that_works_while_it_runs_and_is_gone_after_it(
     id, first = paying(served, database, tmp_path, fail_first=True)
     second = login_of(tmp_path, 2)
     assert second["username"] != first["username"]
-    eventually(
-        lambda: not exists(database, first) and len(leases(store)) == 1, timeout_s=30, what="one is left"
-    )
+    eventually(lambda: not exists(database, first) and len(leases(store)) == 1, what="one is left")
     [lease] = leases(store)
     ends = set()
 
@@ -153,10 +150,10 @@ def test_each_attempt_has_a_login_that_works_while_it_runs_and_is_gone_after_it(
             ends.add(found["expire_time"])
         return len(ends) > 4
 
-    eventually(renewed_beyond_its_first_end, timeout_s=30, what="renewals")
+    eventually(renewed_beyond_its_first_end, what="renewals")
     (tmp_path / "go").touch()
     assert ended(served, id)["final_output"] == "[secret refund_db.username]"
-    eventually(lambda: not exists(database, second), timeout_s=30, what="the login's end")
+    eventually(lambda: not exists(database, second), what="the login's end")
     told = served.log_text() + json.dumps(served.request("GET", f"/v1/executions/{id}/history"))
     kept = b"".join(path.read_bytes() for path in served.data_dir.rglob("*") if path.is_file())
     assert "not as [secret refund_db.password]" in told
@@ -216,7 +213,7 @@ def test_after_kill_9_of_the_node_vault_ends_the_login_by_its_ttl(served, databa
     _, login = paying(served, database, tmp_path)
     assert exists(database, login)
     served.kill()
-    eventually(lambda: not exists(database, login), timeout_s=30, what="the login's end")
+    eventually(lambda: not exists(database, login), what="the login's end")
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a cluster: THAIYYAL_SOAK=1")
@@ -261,10 +258,10 @@ def test_a_worker_follows_links_tells_each_leader_of_its_wait_and_gives_back_at_
         (tmp_path / "batch").mkdir()
         _, login = paying(voter, database, tmp_path / "batch")
         (tmp_path / "batch/go").touch()
-        eventually(lambda: not exists(database, login), timeout_s=30, what="the end of a batch token's login")
+        eventually(lambda: not exists(database, login), what="the end of a batch token's login")
 
         link(voter, "refund_db", "vault:database/creds/refunds")
         _, login = paying(voter, database, tmp_path)
         assert exists(database, login)
         assert worker.stop() == 0
-        eventually(lambda: not exists(database, login), timeout_s=30, what="the login's end")
+        eventually(lambda: not exists(database, login), what="the login's end")

@@ -11,8 +11,8 @@ import jwt
 from cryptography.x509 import verification
 from spiffe import JwtBundle, JwtSvid, TrustDomain, X509Bundle, X509Svid
 
-from tests.cluster_process import eventually
 from tests.node_process import NodeProcess
+from tests.waiting import eventually
 
 STEPS = "tests.features.step_names.steps"
 RULES = """
@@ -57,7 +57,7 @@ def key_of(names: dict[str, str]) -> str:
 def take_names(folder: Path) -> Any:
     """The next of a step `names_until`."""
     path = folder / "names"
-    eventually(path.exists, timeout_s=45, what="the step's next names")
+    eventually(path.exists, what="the step's next names")
     found = json.loads(path.read_text())
     path.unlink()
     return found

@@ -15,10 +15,10 @@ import pytest
 from spiffe.bundle.jwt_bundle.errors import AuthorityNotFoundError
 
 from node.identity.authority import Authority, is_issued_by, make_key_and_csr, read_certificate
-from tests.cluster_process import eventually
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
 from tests.node_process import run_cli
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -162,7 +162,7 @@ def test_no_name_is_refused_while_the_keys_are_replaced(served, tmp_path):
     assert served.request("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 1
     folder = served.data_dir / "step-keys"
     only_new = [f"{keys[0]['id']}.key"]
-    eventually(lambda: [path.name for path in folder.iterdir()] == only_new, timeout_s=20, what="one key")
+    eventually(lambda: [path.name for path in folder.iterdir()] == only_new, what="one key")
     assert (folder / only_new[0]).stat().st_mode & 0o777 == 0o600
 
 

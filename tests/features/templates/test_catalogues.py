@@ -16,10 +16,11 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, files_of, serving
 from tests.node_process import NodeProcess, node, run_cli
 from tests.ssh_keys import Key, ssh_keygen
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
 
@@ -286,5 +287,5 @@ def test_every_node_shows_the_same_gallery_when_the_source_is_gone_and_the_leade
         eventually(lambda: row()["problem"], timeout_s=180, what="the look of the next leader", every_s=1)
         leader.start()
         for each in cluster.alive():
-            assert eventually(lambda at=each: gallery(at, "team"), timeout_s=30, what="its gallery") == before
+            assert eventually(lambda at=each: gallery(at, "team"), what="its gallery") == before
         assert cluster.leader().request("GET", "/v1/audit?action=refreshCatalogue")["records"]

@@ -20,11 +20,12 @@ from imapclient import IMAPClient
 
 from node.identity.master_keys import new_key_text
 from tests.built_in import built_in
-from tests.cluster_process import eventually, running_cluster
+from tests.cluster_process import running_cluster
 from tests.packages.folders import wheels_of
 from tests.packages.templates.servers import Servers
 from tests.packages.templates.shapes import difference, values_of
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, signed
+from tests.waiting import eventually
 from thaiyyal import WaitTimeout
 from thaiyyal.client import Execution, SyncClient
 from workflow.templates.needs import OWN_PREFIX, Needs, needs_of

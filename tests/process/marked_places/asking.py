@@ -9,7 +9,7 @@ from typing import NamedTuple
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from tests.cluster_process import eventually
+from tests.waiting import eventually
 
 MARKS = {
     "subject": "inputs.email",
@@ -45,9 +45,7 @@ def reads_in(admin):
 def erase(admin, subject):
     """Until the keys are gone; the disks come later."""
     admin.post("/v1/data/erasures", subject=subject, why="asked for", shared=True)
-    eventually(
-        lambda: not admin.post("/v1/data/find", subject=subject)["items"], timeout_s=30, what="the erasure"
-    )
+    eventually(lambda: not admin.post("/v1/data/find", subject=subject)["items"], what="the erasure")
 
 
 def files_with(cluster, text):

@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from tests.cluster_process import eventually
 from tests.marked import flow, step
 from tests.process.marked_places.asking import MARKS, answer_to, erase, files_with, reads_in
+from tests.waiting import eventually
 
 ANN = "plugh-agreements@example.org"
 WAITS = flow(step("a", "wait_signal", {"class": "health"}, name="go"), **MARKS)
@@ -87,4 +87,4 @@ def test_the_keys_of_a_call_go_when_it_has_ended(admin, support, second):
     request = support.start("waits", {"email": "eve@example.org"})["request"]
     assert request in json.dumps(found())
     second.post(f"/v1/decisions/{request}/refuse")
-    eventually(lambda: not found(), timeout_s=60, what="the end of its keys", every_s=0.2)
+    eventually(lambda: not found(), what="the end of its keys", every_s=0.2)

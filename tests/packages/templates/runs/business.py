@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.cluster_process import eventually
 from tests.packages.templates.rig import WAIT_S
 from tests.packages.templates.runs import of
+from tests.waiting import eventually
 from thaiyyal.questions import question_id
 
 YES = {"approved": True}

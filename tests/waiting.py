@@ -1,0 +1,60 @@
+"""Waits for a condition. Blocking tests call `eventually`, and asynchronous tests await `until`.
+
+    execution = eventually(lambda: find_completed(client), what="a completed execution")
+    await until(lambda: node.is_leader)
+
+Both share one generous deadline, which only ends a test that would otherwise hang. Pass `timeout_s` only if the time
+limit is the behaviour under test, or if an endurance run needs longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+DEADLINE_S: Final = 120.0
+
+
+def eventually(
+    check: Callable[[], Any], *, what: str = "", every_s: float = 0.05, timeout_s: float = DEADLINE_S
+) -> Any:
+    """Return the first true result of `check`. Exceptions are retried, because a real node may be restarting."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            if last := check():
+                return last
+        except Exception as error:
+            last = error
+        if time.monotonic() > deadline:
+            raise _timed_out(what, timeout_s, last)
+        time.sleep(every_s)
+
+
+async def until(
+    check: Callable[[], Any], *, what: str = "", every_s: float = 0.002, timeout_s: float = DEADLINE_S
+) -> Any:
+    """Return the first true result of `check`, which may be asynchronous. An exception fails the test at once.
+
+    The deadline follows the clock of the event loop, so it also works in virtual time.
+    """
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + timeout_s
+    while True:
+        last = check()
+        if inspect.iscoroutine(last):
+            last = await last
+        if last:
+            return last
+        if clock() > deadline:
+            raise _timed_out(what, timeout_s, last)
+        await asyncio.sleep(every_s)
+
+
+def _timed_out(what: str, timeout_s: float, last: object) -> AssertionError:
+    return AssertionError(
+        f"Waited {timeout_s:g} s for {what or 'the condition'}. The last result was {last!r}."
+    )
