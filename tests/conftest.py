@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
-from collections.abc import AsyncIterator, Generator
+import shutil
+from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +13,7 @@ import pytest
 
 if TYPE_CHECKING:
     from tests.api_server import Served
+    from tests.embedded_node import EmbeddedNode, Tenant
 
 
 @pytest.hookimpl(wrapper=True)
@@ -32,3 +35,40 @@ async def served(tmp_path: Path) -> AsyncIterator[Served]:
 
     async with serve(tmp_path) as server:
         yield server
+
+
+@pytest.fixture(scope="session")
+def _suspended_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    from tests.embedded_node import embedded_node
+
+    with embedded_node(tmp_path_factory.mktemp("shared-node") / "data") as node:
+        node.suspend()
+        yield node
+    shutil.rmtree(node.data_dir)
+
+
+@pytest.fixture
+def shared_node(_suspended_node: EmbeddedNode) -> Iterator[EmbeddedNode]:
+    """The in-process node of this pytest worker. It has default options, and runs only while a test uses it.
+
+    A test must undo every change that reaches beyond its own tenant, or use a private `embedded_node`.
+    """
+    node = _suspended_node
+    node.resume()
+    yield node
+    try:
+        node.check_health()
+    except Exception:  # Report the fault for this test only, and give the next test a new node.
+        with contextlib.suppress(Exception):
+            node.stop()
+        shutil.rmtree(node.data_dir)
+        node.start()
+        raise
+    finally:
+        node.suspend()
+
+
+@pytest.fixture
+def tenant(shared_node: EmbeddedNode) -> Tenant:
+    """A new tenant on the shared node."""
+    return shared_node.new_tenant()
