@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from tests.api_server import Served
     from tests.embedded_node import EmbeddedNode, Tenant
 
+pytest_plugins = ["tests.transcripts"]
+
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:

@@ -11,6 +11,7 @@ import pytest
 
 from cli.main import main
 from tests.api_server import Served, serve
+from tests.transcripts import note_command
 
 
 class Result(NamedTuple):
@@ -44,6 +45,7 @@ def command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch)
         status = await asyncio.to_thread(run, arguments)
         out, err = capsys.readouterr()
         assert "Traceback" not in err
+        note_command(arguments, out, err)
         return Result(status, out, err)
 
     return in_thread
