@@ -29,6 +29,7 @@ from node.links.settings import LinkClass
 from node.links.status import LinkStatus
 from node.sites import NOWHERE, Site
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
+from tests.waiting import until
 from workflow.steps.base import Settings as LanguageSettings
 from workflow.steps.registry import LEVEL1
 
@@ -280,7 +281,7 @@ class Rig:
 
     async def found(self, name: str = "n1") -> Node:
         node = await self._start(name, founder=True)
-        await self.until(lambda: node.leads)
+        await until(lambda: node.leads)
         await self.report(name)
         return node
 
@@ -330,7 +331,7 @@ class Rig:
             ]
             return len(found) == 1
 
-        await self.until(somebody_leads)
+        await until(somebody_leads)
         return found[0]
 
     def voters(self) -> list[str]:
@@ -344,14 +345,9 @@ class Rig:
         newest = max(known, key=lambda status: (status.term, status.role.value == "leader"))
         return sorted(newest.learners)
 
-    async def until(self, condition: Callable[[], bool], timeout_s: float = 10.0) -> None:
-        async with asyncio.timeout(timeout_s):
-            while not condition():
-                await asyncio.sleep(0.005)
-
     async def until_voters(self, *names: str) -> None:
         try:
-            await self.until(lambda: self.voters() == sorted(names))
+            await until(lambda: self.voters() == sorted(names))
         except TimeoutError:
             says = {name: node.control.steering.last_decision for name, node in self.nodes.items()}
             raise AssertionError(f"voters are {self.voters()}, not {sorted(names)}: {says}") from None

@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from io import BytesIO
@@ -19,10 +18,10 @@ from benchmarks.nodes_from import program_and_folder
 from tests import forks
 from tests import login as login  # urlopen is logged in from here on
 from tests.runner import cpu_time
+from tests.waiting import wait_for_process
 from thaiyyal.client import RetrySettings, SyncClient
 
 ROOT = Path(__file__).resolve().parent.parent
-READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 30.0
 PORT_LOST = "a port that was free a moment ago"
 
@@ -69,16 +68,11 @@ class NodeProcess:
 
     def wait_event(self, name: str) -> dict[str, Any]:
         """The first log line of this run with this event."""
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        while time.monotonic() < deadline:
-            for line in self.events():
-                if line.get("event") == name:
-                    return line
-            assert self.process is not None
-            if self.process.poll() is not None:
-                raise AssertionError(f"the node ended with {self.process.returncode}:\n{self.log_text()}")
-            time.sleep(0.01)
-        raise AssertionError(f"no {name} after {READY_TIMEOUT_S} s:\n{self.log_text()}")
+
+        def find() -> dict[str, Any] | None:
+            return next((line for line in self.events() if line.get("event") == name), None)
+
+        return wait_for_process(self.process, find, log=self.log_text, what=name, every_s=0.01)
 
     def log_text(self) -> str:
         """Everything that this run of the process printed."""

@@ -21,6 +21,7 @@ from node.worker.connections.passage import Passage
 from node.worker.door import Door, Use, Visit, reason_of
 from node.worker.messages import SegmentKind, TaskFrame
 from node.worker.settings import WorkerSettings
+from tests.waiting import DEADLINE_S
 from workflow.steps.base import Settings
 
 SERVER = "127.0.0.2"
@@ -39,11 +40,6 @@ def on_a_nodes_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]
         assert not faults
 
     return run
-
-
-async def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        await asyncio.sleep(0.002)
 
 
 def permit(resource: str, who: str = "principal") -> str:
@@ -187,7 +183,7 @@ async def passage(rules: str, language: Settings = LOCAL, **settings: Any) -> As
     finally:
         rig.passage.close()
         rig.server.close()
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while rig.writers or rig.passage.open_connections:
                 while rig.writers:
                     with contextlib.suppress(RuntimeError):

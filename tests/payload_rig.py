@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from node.features import schema
 from node.values.references import CHUNK_BYTES
 from raft import Raft, RoleChanged, Settings
 from tests.cluster_rig import RAFT, Links, MemoryCalls
+from tests.waiting import until
 
 SETTINGS = PayloadSettings(
     tick_s=0.05,
@@ -148,13 +149,6 @@ class PayloadRig:
     async def followers(self) -> list[PayloadNode]:
         leader = await self.leader()
         return [node for node in self.nodes.values() if node is not leader and node.raft is not None]
-
-
-async def until(condition: Callable[[], bool], timeout_s: float = 20.0) -> None:
-    """Polls; a condition that does not come fails the test."""
-    async with asyncio.timeout(timeout_s):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 @contextlib.asynccontextmanager

@@ -16,9 +16,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
 
+from tests.waiting import wait_for_process
+
 _FOUND = shutil.which("postgres") or max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
 POSTGRES = Path(_FOUND).resolve() if _FOUND else None
-READY_TIMEOUT_S = 60.0
 
 
 class Postgres:
@@ -53,14 +54,11 @@ class Postgres:
         """Also after `kill`, with the same port and data."""
         options = ["-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", "-F", *self._settings]
         self._process = subprocess.Popen([POSTGRES, *options], **self._how)
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        while not self._is_ready():
-            if self._process.poll() is not None or time.monotonic() > deadline:
-                self._log.seek(0)
-                raise AssertionError(
-                    f"PostgreSQL does not start:\n{self._log.read().decode(errors='replace')}"
-                )
-            time.sleep(0.02)
+        wait_for_process(self._process, self._is_ready, log=self._log_text)
+
+    def _log_text(self) -> str:
+        self._log.seek(0)
+        return self._log.read().decode(errors="replace")
 
     def kill(self) -> None:
         """kill -9 of the server and of its children, each of which has a process group of its own."""

@@ -19,10 +19,10 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
-from urllib.error import URLError
 from urllib.request import urlopen
 
 from tests.cluster_process import Cluster, running_cluster
+from tests.waiting import wait_for_process
 
 NGINX: Final = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin:/usr/local/sbin")
 PASS_ALL: Final = "location / { proxy_pass http://nodes; }"
@@ -88,15 +88,11 @@ class Nginx:
         self._write(http)
         assert self._process is not None
         self._process.send_signal(signal.SIGHUP)
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while True:
-            with (
-                contextlib.suppress(URLError, OSError),
-                urlopen(f"{self.address}/healthz", timeout=5, context=self.trusted),
-            ):
-                return
-            assert time.monotonic() < deadline, self.errors()
-            time.sleep(0.02)
+        wait_for_process(
+            self._process,
+            lambda: urlopen(f"{self.address}/healthz", timeout=5, context=self.trusted),
+            log=self.errors,
+        ).close()
 
     def errors(self) -> str:
         """What nginx says."""

@@ -9,17 +9,16 @@ import json
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from urllib.error import URLError
 from urllib.parse import quote, urlencode
 from urllib.request import urlopen
 
+from tests.waiting import wait_for_process
+
 WEED = shutil.which("weed")
-READY_TIMEOUT_S = 60.0
 ACCESS_KEY, SECRET_KEY = "AKIATEST", "secret/+key"
 
 
@@ -56,12 +55,9 @@ def _free_ports(count: int) -> list[int]:
 
 
 def _wait_until_it_answers(process: subprocess.Popen[bytes], address: str, log: Path) -> None:
-    deadline = time.monotonic() + READY_TIMEOUT_S
-    while time.monotonic() < deadline and process.poll() is None:
-        with contextlib.suppress(URLError), urlopen(f"{address}/healthz", timeout=5):
-            return
-        time.sleep(0.05)
-    raise AssertionError(f"the store does not answer:\n{log.read_text(errors='replace')}")
+    wait_for_process(
+        process, lambda: urlopen(f"{address}/healthz", timeout=5), log=lambda: log.read_text(errors="replace")
+    ).close()
 
 
 def signed(method: str, address: str, name: str, *, slash: str = "/") -> str:

@@ -10,6 +10,7 @@ limit is the behaviour under test, or if an endurance run needs longer.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import time
 from collections.abc import Callable
@@ -52,6 +53,23 @@ async def until(
         if clock() > deadline:
             raise _timed_out(what, timeout_s, last)
         await asyncio.sleep(every_s)
+
+
+def wait_for_process(
+    process: Any, check: Callable[[], Any], *, log: Callable[[], str], **options: Any
+) -> Any:
+    """Call `eventually` for a condition that needs `process`. Fail with its log, and at once if it has exited."""
+    exited = object()
+    try:
+        found = eventually(lambda: check() if process.poll() is None else exited, **options)
+    except AssertionError as error:
+        raise AssertionError(f"{error}\n{log()}") from None
+    if found is not exited:
+        return found
+    with contextlib.suppress(Exception):
+        if found := check():  # The process may have met the condition just before it exited.
+            return found
+    raise AssertionError(f"The process ended with {process.returncode}:\n{log()}")
 
 
 def _timed_out(what: str, timeout_s: float, last: object) -> AssertionError:

@@ -10,14 +10,13 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from node.worker.child import Launch
 from node.worker.held.groups import NODES, SLOTS, STEPS, Groups, NoGroups
 from node.worker.held.holding import Holding, Measured
 from node.worker.settings import WorkerSettings
+from tests.waiting import eventually
 from workflow.messages import Size
 
 MIB = 1024 * 1024
@@ -54,7 +53,7 @@ class Program:
         """Its input ends; when all its processes have too."""
         with self.keeper:
             pass
-        measured = _until(lambda: self.hold.end(self.keeper.pid))
+        measured = eventually(lambda: self.hold.end(self.keeper.pid))
         self._holding.give_back(self.hold)
         return measured
 
@@ -104,7 +103,7 @@ def processors_and_processes_are_bounded_and_slots_come_last(holding: Holding) -
     busy.line()
     busy.hold.tighten()
     (group,) = _groups_of_steps()
-    _until(lambda: int((group / "cpu.stat").read_text().split("nr_throttled")[1].split()[0]) > 2)
+    eventually(lambda: int((group / "cpu.stat").read_text().split("nr_throttled")[1].split()[0]) > 2)
     assert (group / "cpu.max").read_text() == "10000 100000\n"
     assert (group / "memory.swap.max").read_text() == "0\n"
     busy.keeper.terminate()
@@ -186,14 +185,6 @@ def _lives(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
-
-
-def _until(condition: Callable[[], object]):
-    deadline = time.monotonic() + 60
-    while not (found := condition()):
-        assert time.monotonic() < deadline, "it has not happened"
-        time.sleep(0.02)
-    return found
 
 
 def main() -> None:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.node_process import NodeProcess, run_cli
+from tests.waiting import eventually
 
 MIB = 1024 * 1024
 WAIT_S = 600.0  # an emulated machine takes its time
@@ -48,7 +47,7 @@ def four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
         return {path.name.removeprefix("has-") for path in folder.glob("has-?")}
 
     ids = {name: occupying(name, scale.asked) for name in "abcd"}
-    _until(lambda: len(having()) >= 2)
+    eventually(lambda: len(having()) >= 2, timeout_s=WAIT_S)
     first = having()
     (member,) = node.request("GET", "/v1/cluster/members")["members"]
     assert (member["limits"], member["reserved"]) == (limits, {"cpu": 2, "memory": 2 * scale.asked * MIB}), (
@@ -58,7 +57,7 @@ def four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
     for name in first:
         (folder / f"go-{name}").touch()
     ids["slot"] = occupying("slot", None)
-    _until(lambda: len(having()) == 4 and (folder / "has-slot").exists())
+    eventually(lambda: len(having()) == 4 and (folder / "has-slot").exists(), timeout_s=WAIT_S)
 
     greedy = _ended(node, _start(node, 100, mib=400, until=str(folder / "never")))
     assert (greedy["status"], greedy["error"]["code"]) == ("failed", "out_of_memory"), greedy
@@ -100,15 +99,7 @@ def _ended(node: NodeProcess, id: str) -> Any:
         found = node.request("GET", f"/v1/executions/{id}?wait_s=20&steps=1", timeout_s=WAIT_S)
         return found if found["finished_at"] else None
 
-    return _until(look)
-
-
-def _until(condition: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + WAIT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, "it has not happened"
-        time.sleep(0.05)
-    return found
+    return eventually(look, timeout_s=WAIT_S)
 
 
 def main() -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -15,6 +15,7 @@ import pytest
 
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.losing import losing
+from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_kit.sql import rising, writing
@@ -62,12 +63,6 @@ async def failure(running: Awaitable[Any]) -> StepFailed:
     with pytest.raises(StepFailed) as caught:
         await running
     return caught.value
-
-
-async def until(holds: Callable[[], Any]) -> None:
-    async with asyncio.timeout(30):
-        while not (await found if asyncio.iscoroutine(found := holds()) else found):
-            await asyncio.sleep(0.01)
 
 
 async def names(rows: Any, count: int) -> list[str]:

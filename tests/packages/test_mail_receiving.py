@@ -1,6 +1,5 @@
 """The trigger mail.received and the steps on one mail, against Dovecot."""
 
-import asyncio
 import uuid
 from datetime import UTC, datetime
 from functools import partial
@@ -10,6 +9,7 @@ from imapclient import IMAPClient
 
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.mail import CORPUS, DOVECOT, PASSWORD, USER, dovecot
+from tests.waiting import until
 from thaiyyal import TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_mail import Imap, arrivals, folders, mark, move, read, received
@@ -67,9 +67,7 @@ async def test_each_mail_comes_once_whenever_the_trigger_is_stopped(mails, deliv
     async with mails(ctx=TriggerContext()) as first:
         with pytest.raises(TimeoutError):
             await first.take(timeout_s=0.3)
-        async with asyncio.timeout(30):
-            while first.position is None:
-                await asyncio.sleep(0.02)
+        await until(lambda: first.position is not None, every_s=0.02)
     for subject in "abc":
         deliver(subject)
     async with mails(position=first.position) as second:

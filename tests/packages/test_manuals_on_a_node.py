@@ -23,9 +23,8 @@ from tests.packages.servers.mysql import mariadb
 from tests.packages.servers.redis import Valkey
 from tests.packages.servers.scripted import scripted
 from tests.packages.servers.ssh import openssh
-from tests.packages.sql_cases import until
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, s3_store, signed
-from tests.waiting import eventually
+from tests.waiting import eventually, until
 from thaiyyal import ExecutionFailed, File
 from thaiyyal_kit.files import file_bytes_max
 

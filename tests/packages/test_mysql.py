@@ -9,7 +9,8 @@ import pytest
 
 import thaiyyal_mysql
 from tests.packages.servers.mysql import MARIADB, mariadb
-from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names, until
+from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names
+from tests.waiting import until
 from thaiyyal.testing import Context, opened
 
 pytestmark = pytest.mark.skipif(MARIADB is None, reason="needs MariaDB (Debian: mariadb-server-core)")

@@ -12,8 +12,9 @@ import thaiyyal_redis as redis
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.losing import losing
 from tests.packages.servers.redis import VALKEY, Sentinel, Valkey
-from tests.packages.sql_cases import failure, until
+from tests.packages.sql_cases import failure
 from tests.postgres import lasting_port
+from tests.waiting import until
 from thaiyyal import ConnectionFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_redis import Redis

@@ -11,7 +11,8 @@ from datetime import UTC, datetime
 import pytest
 
 import thaiyyal_sqlite
-from tests.packages.sql_cases import INSERT, AnyDatabase, Db, failure, until
+from tests.packages.sql_cases import INSERT, AnyDatabase, Db, failure
+from tests.waiting import until
 from thaiyyal.testing import opened
 
 NUMBERS = "with recursive c(n) as (select 1 union all select n + 1 from c where n < {}) select n from c"

@@ -9,6 +9,7 @@ import pytest
 
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.ssh import SSHD, openssh
+from tests.waiting import until
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_kit import files
 from thaiyyal_ssh import Ssh, delete, list_folder, move, read, run, sftp, write
@@ -38,9 +39,7 @@ def other_key(kind="ssh-ed25519"):
 
 
 async def appears(path):
-    async with asyncio.timeout(30):
-        while not path.exists():
-            await asyncio.sleep(0.02)
+    await until(lambda: path.exists(), every_s=0.02)
 
 
 async def test_an_unknown_or_changed_host_key_is_refused_and_shown(server):

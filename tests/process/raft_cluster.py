@@ -15,6 +15,8 @@ from typing import Any
 
 import msgspec
 
+from tests.waiting import until
+
 _LENGTH = struct.Struct(">I")
 ROOT = Path(__file__).parents[2]
 
@@ -272,9 +274,7 @@ class Writers:
     async def more(self, count: int = 100, timeout_s: float = 30.0) -> None:
         """Until `count` more have been acknowledged."""
         target = len(self.acknowledged) + count
-        async with asyncio.timeout(timeout_s):
-            while len(self.acknowledged) < target:
-                await asyncio.sleep(0.01)
+        await until(lambda: len(self.acknowledged) >= target, timeout_s=timeout_s)
 
 
 async def check(cluster: Cluster, acknowledged: list[str]) -> None:

@@ -20,6 +20,7 @@ import pytest
 from node.identity.master_keys import new_key_text
 from tests import login
 from tests.node_process import NodeProcess, node
+from tests.waiting import DEADLINE_S
 from thaiyyal.client import Start
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
@@ -279,7 +280,7 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
             "tags": {MARK: MARK},
         }
         execution = json.loads((await ask(acme, "POST", "/v1/executions", start))[1])["id"]
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(DEADLINE_S):
             while not (
                 letters := json.loads((await ask(acme, "GET", "/v1/dead-letters"))[1])["dead_letters"]
             ):

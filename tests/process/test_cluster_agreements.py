@@ -252,7 +252,7 @@ def test_who_has_lost_a_group_or_every_role_is_known_so_to_the_next_leader(
         moved, index = Person(issuer, name), applied()
         moved.token = issuer.token(name, *groups, iat=later)
         assert moved.ask(worker, "GET", "/v1/whoami")[0] == status
-        eventually(lambda index=index: applied() > index, what="that the log has it")
+        eventually(lambda index=index: applied() > index, timeout_s=20, what="that the log has it")
     assert flo.ask(cluster.leader(), "GET", "/v1/whoami")[0] == 200, "her old token brings nothing back"
     cluster.leader().kill()
     fay = Person(issuer, "fay", "finance")

@@ -182,9 +182,7 @@ def test_a_drained_worker_gets_no_tasks_and_nothing_fails(cluster: Cluster, sink
         check_payments(load, sink, "drain-worker")
         assert plain.failures == []
         assert plain.not_connected == 0
-    eventually(
-        lambda: cluster.members(cluster.leader())["w0"]["status"] == "up", timeout_s=10, what="it works again"
-    )
+    eventually(lambda: cluster.members(cluster.leader())["w0"]["status"] == "up", what="it works again")
 
 
 def test_a_drained_leader_hands_over_and_leaves_and_nothing_fails(cluster: Cluster, sink: Ledger) -> None:
@@ -225,7 +223,7 @@ def test_a_killed_node_is_removed_and_ends_when_it_is_started_again(cluster: Clu
         seen = cluster.members(via)["w1"]
         return seen["status"] == "down" and seen["gossip"] == "dead"
 
-    eventually(is_given_up, what="everybody takes it for dead")
+    eventually(is_given_up, timeout_s=30, what="everybody takes it for dead")
     done = run_cli("remove", cluster.ids["w1"], "--yes", node=via)
     assert done.returncode == 0, done.stderr
     assert "w1" not in cluster.members(via)

@@ -30,10 +30,6 @@ def cluster(tmp_path_factory):
         check_logs(formed)
 
 
-def soon(check, what):
-    return eventually(check, what=what, every_s=0.01)
-
-
 def test_marked_results_stay_sealed_and_mark_what_the_new_version_makes_of_them(cluster):
     admin = Person(cluster.leader())
     marks = {"inputs": {"name": {"class": "personal"}}, "subject": "inputs.name"}
@@ -66,10 +62,19 @@ def test_dead_letters_complete_though_the_leader_is_killed_in_the_middle(cluster
         client.register_workflow(order(value("tax", "1 / 0", LETTER)), workflow_id="order")
         ids = [each.id for each in client.batch([Start(workflow_id="order")] * EXECUTIONS)]
         leader = cluster.leader()
-        soon(lambda: leader.request("GET", "/v1/dead-letters:groups")["dead_letters"] == EXECUTIONS, "stuck")
+        eventually(
+            lambda: leader.request("GET", "/v1/dead-letters:groups")["dead_letters"] == EXECUTIONS,
+            every_s=0.01,
+            what="stuck",
+        )
         client.register_workflow(order(value("tax", "19"), value("A")), workflow_id="order")
         begun = client.migrations.start("order", from_version=1, to=2)
-        assert soon(lambda: client.migrations.get("order", begun.id).moved, "some have moved") < EXECUTIONS
+        assert (
+            eventually(
+                lambda: client.migrations.get("order", begun.id).moved, every_s=0.01, what="some have moved"
+            )
+            < EXECUTIONS
+        )
         leader.kill()
         done = client.migrations.wait("order", begun.id)
         assert (done.status, done.moved, done.effects[0].count) == ("completed", EXECUTIONS, EXECUTIONS)

@@ -131,6 +131,7 @@ def test_keys_are_replaced_by_themselves_and_withdrawn_with_a_revoked_voter(tmp_
         assert end(leader, tmp_path / "step", id) == "completed"
         eventually(
             lambda: not set(list(signers)[:2]) & set(Verifier(worker).keys.jwt_authorities),
+            timeout_s=40,
             what="old keys gone",
             every_s=1,
         )

@@ -56,7 +56,7 @@ def test_every_node_lets_in_the_same_and_shows_a_tenant_its_own(cluster: Cluster
                 return error.status == 401
             return False
 
-        eventually(refused_now, what="the revoked token is refused")
+        eventually(refused_now, timeout_s=20, what="the revoked token is refused")
 
 
 def test_nodes_that_leave_end_by_themselves(cluster: Cluster) -> None:
@@ -101,7 +101,7 @@ def test_the_one_that_is_left_tells_what_it_sees(cluster: Cluster) -> None:
         return {member["status"] for known, member in cluster.members(left).items() if known != name}
 
     assert "up" not in others()
-    eventually(lambda: others() == {"down"}, what="gossip has noticed", every_s=0.3)
+    eventually(lambda: others() == {"down"}, timeout_s=30, what="gossip has noticed", every_s=0.3)
     status = run_cli("status", node=left)
     assert status.returncode == 0
     assert "no leader for " in status.stdout

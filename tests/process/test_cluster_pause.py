@@ -204,7 +204,7 @@ def test_a_paused_worker_gets_no_work_and_its_late_results_are_dropped(
             assert not any(on(cluster, "w0", view) for view in later)
             waits = client.start(pinned, wait_s=1.0)
             assert not waits.is_terminal
-            eventually(lambda: look_at(cluster, "w0", seen) == "down", what="it is down")
+            eventually(lambda: look_at(cluster, "w0", seen) == "down", timeout_s=30, what="it is down")
             time.sleep(max(0.0, paused + WORK_S - time.monotonic()))
         finally:
             cluster.resume(worker)

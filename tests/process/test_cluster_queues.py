@@ -79,7 +79,7 @@ def test_a_task_of_a_queue_that_no_worker_takes_waits_with_a_reason_until_one_co
     cluster: Cluster, client: SyncClient
 ) -> None:
     waiting = [client.start(who(labels={"zone": "c"}, queue="tpu")).id for _ in range(3)]
-    reason = eventually(lambda: why(cluster, "tpu"), timeout_s=10, what="a reason")
+    reason = eventually(lambda: why(cluster, "tpu"), what="a reason")
     assert reason["waiting"] == 3, reason
     assert reason["labels"] == {"zone": "c"}, reason
     assert reason["workers_fitting"] == 0, reason

@@ -40,10 +40,6 @@ def add(cluster, name):
     return node
 
 
-def soon(check, what):
-    return eventually(check, what=what)
-
-
 def count(node, event):
     return sum(each.get("event") == event for each in node.events())
 
@@ -61,9 +57,12 @@ def test_a_voter_that_joined_late_and_a_killed_leader_show_the_same_moments(clus
     )
     register(first, "other", step("one", "expression", expression="1"))
     ended, live = run(first, "other")["id"], run(first, "order", 0)["id"]
-    soon(lambda: first.request("GET", f"/v1/executions/{live}")["status"] == "waiting", "it waits")
+    eventually(lambda: first.request("GET", f"/v1/executions/{live}")["status"] == "waiting", what="it waits")
     stored = count(first, "raft.snapshot_stored")
-    soon(lambda: run(first, "other") and count(first, "raft.snapshot_stored") > stored + 2, "the log is cut")
+    eventually(
+        lambda: run(first, "other") and count(first, "raft.snapshot_stored") > stored + 2,
+        what="the log is cut",
+    )
     add(cluster, "v1")
     late = add(cluster, "v2")
     cluster.wait_formed(voters=3, up=3)
@@ -78,8 +77,9 @@ def test_a_voter_that_joined_late_and_a_killed_leader_show_the_same_moments(clus
     killed = cluster.leader()
     killed.kill()
     leader = cluster.leader()
-    soon(
-        lambda: leader.request("POST", f"/v1/executions/{live}/signals/sent", {"payload": "DHL"}), "signalled"
+    eventually(
+        lambda: leader.request("POST", f"/v1/executions/{live}/signals/sent", {"payload": "DHL"}),
+        what="signalled",
     )
     assert leader.request("GET", f"/v1/executions/{live}?wait_s=20")["status"] == "completed"
     killed.start()
@@ -88,13 +88,15 @@ def test_a_voter_that_joined_late_and_a_killed_leader_show_the_same_moments(clus
     shown = []
     for name, node in cluster.nodes.items():  # the leader computes, from its own history.db
         body = {"to": cluster.ids[name]}
-        soon(
+        eventually(
             lambda node=node, body=body: (
                 cluster.leader() is node or not node.request("POST", "/v1/cluster/leadership", body)
             ),
-            f"{name} leads",
+            what=f"{name} leads",
         )
-        shown.append(soon(lambda node=node: (moments(node, ended), moments(node, live)), f"{name} answers"))
+        shown.append(
+            eventually(lambda node=node: (moments(node, ended), moments(node, live)), what=f"{name} answers")
+        )
         assert cluster.leader() is node
     assert shown[0] == shown[1] == shown[2]
     assert shown[0][0] == before

@@ -37,10 +37,6 @@ def cluster(tmp_path):
         made.close()
 
 
-def soon(check, what):
-    return eventually(check, what=what)
-
-
 def indexes(node, event):
     return [each["log_index"] for each in node.events() if each.get("event") == event]
 
@@ -63,13 +59,17 @@ def test_a_voter_that_caught_up_by_snapshot_ends_a_migration_and_a_release(clust
 
         client.register_workflow(order("1 / 0"), workflow_id="order")
         ids = start("order", 20)
-        soon(lambda: leader.request("GET", "/v1/dead-letters:groups")["dead_letters"] == 20, "stuck")
+        eventually(
+            lambda: leader.request("GET", "/v1/dead-letters:groups")["dead_letters"] == 20, what="stuck"
+        )
         sink.behave = lambda attempt: Behaviour(hangs=attempt.name == "book")
         ids += start("order", 1)
-        soon(lambda: len(sink.attempts) == 21, "a write is under way")
+        eventually(lambda: len(sink.attempts) == 21, what="a write is under way")
         client.register_workflow(order("19"), workflow_id="order")
         begun = client.migrations.start("order", from_version=1, to=2)
-        soon(lambda: (migration().moved, migration().held) == (20, 1), "all have moved but that one")
+        eventually(
+            lambda: (migration().moved, migration().held) == (20, 1), what="all have moved but that one"
+        )
 
         client.register_workflow(giving(1), workflow_id="shop")
         start("shop", 30, wait_s=20)
@@ -80,16 +80,17 @@ def test_a_voter_that_caught_up_by_snapshot_ends_a_migration_and_a_release(clust
         assert (release.status, release.new.failed) == ("running", 2)
 
         stored = len(indexes(leader, "raft.snapshot_stored"))
-        soon(
+        eventually(
             lambda: start("shop@1", 1) and len(indexes(leader, "raft.snapshot_stored")) > stored + 2,
-            "all of it is in a snapshot",
+            what="all of it is in a snapshot",
         )
         away.start()
-        soon(lambda: indexes(away, "raft.snapshot_installed"), "it has the snapshot")
-        soon(
-            lambda: leader.request("POST", "/v1/cluster/leadership", {"to": cluster.ids[name]}), "handed over"
+        eventually(lambda: indexes(away, "raft.snapshot_installed"), what="it has the snapshot")
+        eventually(
+            lambda: leader.request("POST", "/v1/cluster/leadership", {"to": cluster.ids[name]}),
+            what="handed over",
         )
-        soon(lambda: cluster.leader() is away, "it leads")
+        eventually(lambda: cluster.leader() is away, what="it leads")
         found = later.releases.labels("shop").release
         assert (later.migrations.get("order", begun.id), found.old, found.new) == (
             moving,
@@ -107,4 +108,6 @@ def test_a_voter_that_caught_up_by_snapshot_ends_a_migration_and_a_release(clust
         assert Counter(each.key for each in sink.attempts) == {
             f"{id}:{at}": 1 for id in ids for at in ("book", "ship")
         }
-        soon(lambda: later.releases.labels("shop").release.status == "turned_back", "it turns back")
+        eventually(
+            lambda: later.releases.labels("shop").release.status == "turned_back", what="it turns back"
+        )

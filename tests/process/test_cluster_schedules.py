@@ -112,7 +112,7 @@ def test_a_leader_that_dies_in_the_second_of_a_due_time_leaves_one_run_of_it(
         log = command("schedules", "log", "minute")["items"]
         return [line for line in log if line.get("status") == "completed"]
 
-    eventually(runs, what="the due time has its run")
+    eventually(runs, timeout_s=40, what="the due time has its run")
     leader.start()
     [run] = [
         line for line in runs() if line["time"].startswith(time.strftime("%Y-%m-%dT%H:%M", time.gmtime(due)))

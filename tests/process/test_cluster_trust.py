@@ -90,7 +90,7 @@ def test_no_request_fails_while_certificates_renew_the_ca_is_replaced_and_a_node
                 return follower.request("DELETE", path) is None
 
             eventually(revoked, what="the node is revoked")
-            eventually(lambda: links_up(thief) == 0, what="the revoked node is cut off")
+            eventually(lambda: links_up(thief) == 0, timeout_s=30, what="the revoked node is cut off")
             eventually(lambda: not is_answered(stolen, leader), what="what it knew is worth nothing")
             eventually(lambda: cluster.view(leader)["trust"] == "", what="all is replaced")
 

@@ -7,7 +7,6 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -20,6 +19,7 @@ from tests.door_rig import door_node, one_step, put_rules, run
 from tests.node_process import NodeProcess
 from tests.passage_rig import permit
 from tests.postgres import POSTGRES, postgres
+from tests.waiting import eventually
 from tests.walls import needs_walls
 
 REDIS = shutil.which("redis-server")
@@ -91,11 +91,8 @@ class Place:
         return f"http://{host}:{self.web.server_port}{path}"
 
     def wait_for_line(self, execution: Any, words: str) -> None:
-        deadline = time.monotonic() + 20
         path = f"/v1/executions/{execution['id']}/logs"
-        while words not in (lines := str(self.node.request("GET", path))):
-            assert time.monotonic() < deadline, lines
-            time.sleep(0.02)
+        eventually(lambda: words in str(self.node.request("GET", path)), what=words)
 
 
 def _start_redis(stack: ExitStack, directory: Any) -> int:

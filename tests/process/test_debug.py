@@ -10,7 +10,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -23,6 +22,7 @@ from tests.marked import node_options
 from tests.node_process import ROOT, NodeProcess, run_cli
 from tests.planted import FAULTS, Planted, definition, planted, see_through
 from tests.terminal import Screen
+from tests.waiting import eventually
 from thaiyyal import ApiError, NotRecorded
 
 RECORDED_BYTES: Final = 65_536
@@ -90,10 +90,7 @@ def seq_of(five: Planted, name: str) -> int:
 
 
 def wait_shown(screen: Screen, pattern: str) -> None:
-    deadline = time.monotonic() + 30
-    while not re.search(pattern, screen.text()):
-        assert time.monotonic() < deadline, screen.text()
-        time.sleep(0.01)
+    eventually(lambda: re.search(pattern, screen.text()), what=pattern, every_s=0.01)
 
 
 @pytest.mark.parametrize("name", FAULTS)

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.node_process import ROOT, run_cli
+from tests.waiting import eventually, wait_for_process
 
 COMMAND = str(Path(sys.executable).with_name("thaiyyal-node"))
-UP_TIMEOUT_S = 90.0
 BASE = str(15000 + os.getpid() % 8000)  # tests side by side do not ask for the same ports
 
 
@@ -38,8 +38,7 @@ class Dev:
         return self.printed.read_text()
 
     def wait_for(self, words: str) -> None:
-        wait_until(lambda: words in self.text() or self.process.poll() is not None, UP_TIMEOUT_S)
-        assert words in self.text(), self.text()
+        wait_for_process(self.process, lambda: words in self.text(), log=self.text, what=words)
 
     def addresses(self) -> list[str]:
         ports = json.loads((self.directory / "dev.json").read_text())
@@ -57,12 +56,6 @@ class Dev:
     def end(self) -> int:
         self.process.send_signal(signal.SIGINT)
         return self.process.wait(60)
-
-
-def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition() and time.monotonic() < deadline:
-        time.sleep(0.05)
 
 
 def lives(pid: int) -> bool:
@@ -122,7 +115,7 @@ def test_a_temporary_cluster_leaves_nothing_behind(tmp_path: Path) -> None:
             start_new_session=True,
         )  # fmt: skip
     try:
-        wait_until(lambda: "Ctrl-C ends" in (tmp_path / "out").read_text(), UP_TIMEOUT_S)
+        eventually(lambda: "Ctrl-C ends" in (tmp_path / "out").read_text())
         assert [path.name[:13] for path in tmp_path.iterdir() if path.is_dir()] == ["thaiyyal-dev-"]
     finally:
         process.terminate()
@@ -136,7 +129,8 @@ def test_the_nodes_end_with_dev_when_it_is_killed(tmp_path: Path) -> None:
         pids = cluster.pids()
         cluster.process.kill()
         cluster.process.wait(10)
-        wait_until(lambda: not any(runs(pid) for pid in pids), 60)
+        with contextlib.suppress(AssertionError):  # Surviving nodes are killed before the test fails.
+            eventually(lambda: not any(runs(pid) for pid in pids))
         left = [pid for pid in pids if runs(pid)]
         for pid in left:
             os.kill(pid, signal.SIGKILL)

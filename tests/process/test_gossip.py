@@ -9,7 +9,8 @@ import asyncio
 import logging
 import os
 import socket
-from collections.abc import AsyncIterator, Callable, Sequence
+import time
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -32,6 +33,7 @@ from gossip import (
     decode_meta,
     encode_meta,
 )
+from tests.waiting import until
 
 KEY = b"k" * 32
 LOOPBACK = Address("127.0.0.1", 0)
@@ -47,16 +49,6 @@ def make(name: str, seeds: Sequence[str] = (), **options: object) -> Gossip:
         "seeds": seeds,
     }
     return Gossip(**(defaults | options))  # type: ignore[arg-type]
-
-
-async def until(holds: Callable[[], bool], timeout_s: float) -> float:
-    """Seconds until it held; fails when it never does."""
-    loop = asyncio.get_running_loop()
-    started = loop.time()
-    while not holds():
-        assert loop.time() - started < timeout_s, f"not reached in {timeout_s} s"
-        await asyncio.sleep(0.01)
-    return loop.time() - started
 
 
 class Members:
@@ -118,7 +110,7 @@ async def test_members_converge_stay_and_see_the_killed(count: int, idle_s: floa
             if i < 3:
                 seeds.append(str(member.address))
             await asyncio.sleep(0.02)  # staggered
-        await until(all_of_them.agree, 5.0)
+        await until(all_of_them.agree, timeout_s=5.0)
         busy = os.times()
         await asyncio.sleep(idle_s)
         used = os.times()
@@ -128,7 +120,9 @@ async def test_members_converge_stay_and_see_the_killed(count: int, idle_s: floa
         victims = [f"n{i}" for i in range(5, 5 + killed)]
         for victim in victims:
             await all_of_them.kill(victim)
-        seen_s = await until(all_of_them.agree, 10.0)
+        since = time.monotonic()
+        await until(all_of_them.agree, timeout_s=10.0)
+        seen_s = time.monotonic() - since
         assert set(all_of_them.told(Change.FAILED)) == set(victims)
         print(
             f"{count} members: {share:.2%} of a core each while idle; {killed} killed seen in {seen_s:.1f} s"
@@ -137,7 +131,7 @@ async def test_members_converge_stay_and_see_the_killed(count: int, idle_s: floa
 
 async def test_a_member_that_was_shut_out_stays_out_while_others_start_again() -> None:
     async with members(3) as three:
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         seed = str(three.running["n2"].address)
         three.running["n0"].exclude("n2")
         assert three.running["n0"].get("n2").state is State.LEFT  # type: ignore[union-attr]
@@ -151,9 +145,11 @@ async def test_a_member_that_was_shut_out_stays_out_while_others_start_again() -
 
 async def test_a_killed_member_of_five_is_dead_for_all_within_3_to_5_seconds() -> None:
     async with members(5) as five:
-        await until(five.agree, 5.0)
+        await until(five.agree, timeout_s=5.0)
         await five.kill("n4")
-        assert 2.9 <= await until(five.agree, 6.0) <= 5.2
+        since = time.monotonic()
+        await until(five.agree)
+        assert 2.9 <= time.monotonic() - since <= 5.2
         assert five.told(Change.FAILED) == ["n4"] * 4
         orders = [event.order for name, event in five.events if name == "n0"]
         assert orders == sorted(set(orders))
@@ -161,11 +157,11 @@ async def test_a_killed_member_of_five_is_dead_for_all_within_3_to_5_seconds() -
 
 async def test_leaving_is_told_before_the_sockets_close() -> None:
     async with members(5) as five:
-        await until(five.agree, 5.0)
+        await until(five.agree, timeout_s=5.0)
         assert await five.running["n4"].leave()
         assert five.running["n4"].status().phase == "leaving"
         await five.kill("n4")
-        await until(five.agree, 1.0)
+        await until(five.agree, timeout_s=1.0)
         assert five.told(Change.LEFT).count("n4") == 5, "itself included"
         assert five.told(Change.SUSPECTED) == []
 
@@ -178,14 +174,14 @@ async def test_leaving_a_cluster_of_one_takes_no_time() -> None:
 async def test_metadata_reaches_all() -> None:
     meta = NodeMeta(version="1", roles=("worker",), slots=4, queues=("gpu",), labels={"zone": "a"})
     async with members(4) as four:
-        await until(four.agree, 5.0)
+        await until(four.agree, timeout_s=5.0)
         four.running["n2"].set_meta(encode_meta(meta))
 
         def known() -> bool:
             rows = [g.get("n2") for g in four.running.values()]
             return all(row is not None and row.meta and decode_meta(row.meta) == meta for row in rows)
 
-        await until(known, 2.0)
+        await until(known, timeout_s=2.0)
         with pytest.raises(MetaTooLarge):
             four.running["n2"].set_meta(b"x" * 513)
 
@@ -204,10 +200,10 @@ async def test_a_member_that_finds_no_seed_says_so_and_joins_when_one_appears(
         status = late.status()
         assert (status.phase, status.live, status.join_rounds) == ("searching", 1, 1)
         assert f"127.0.0.1:{port}" in status.join_error
-        await until(lambda: late.status().join_rounds >= 3, 5.0)
+        await until(lambda: late.status().join_rounds >= 3, timeout_s=5.0)
         await two.start("n2", bind=Address("127.0.0.1", port))
         await asyncio.wait_for(late.wait_joined(), 6.0)
-        await until(two.agree, 2.0)
+        await until(two.agree, timeout_s=2.0)
         assert late.status().phase == "member"
         assert late.status().join_error == ""
     assert any(getattr(record, "event", "") == "gossip.searching" for record in caplog.records)
@@ -224,7 +220,7 @@ async def test_one_living_address_of_a_name_with_several_is_enough() -> None:
             return [Address("127.0.0.9", port), Address("127.0.0.1", port), Address("127.0.0.8", port)]
 
         await two.start("n1", ["seeds.example:7946"], resolve=resolve)
-        await until(two.agree, 2.0)
+        await until(two.agree, timeout_s=2.0)
         assert asked[0] == ("seeds.example", 7946)
 
 
@@ -240,7 +236,7 @@ async def test_a_name_that_stands_for_all_members_leads_to_the_others() -> None:
                 return [own, two.running["n0"].address] if host == "all.example" else [before]
 
             await two.start("n1", ["all.example", str(before)], bind=own, resolve=resolve)
-            await until(two.agree, 2.0)
+            await until(two.agree, timeout_s=2.0)
 
 
 async def test_a_silent_seed_holds_up_nobody() -> None:
@@ -261,7 +257,7 @@ async def test_a_silent_seed_holds_up_nobody() -> None:
 async def test_a_name_is_looked_up_by_dns() -> None:
     async with members(1) as two:
         await two.start("n1", [f"localhost:{two.running['n0'].address.port}"])
-        await until(two.agree, 2.0)
+        await until(two.agree, timeout_s=2.0)
 
 
 async def test_a_name_that_does_not_resolve_is_an_error_in_the_status_only() -> None:
@@ -294,7 +290,7 @@ async def test_members_that_all_name_each_other_start_together() -> None:
     async with members() as three:
         for i, port in enumerate(ports):
             await three.start(f"n{i}", seeds, bind=Address("127.0.0.1", port))
-        await until(three.agree, 8.0)
+        await until(three.agree, timeout_s=8.0)
 
 
 # Ids and addresses.
@@ -302,14 +298,14 @@ async def test_members_that_all_name_each_other_start_together() -> None:
 
 async def test_a_member_that_moved_keeps_its_id() -> None:
     async with members(3) as three:
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         seed = str(three.running["n0"].address)
         old = three.running["n2"].address
         await three.kill("n2")
         moved = await three.start("n2", [seed])
         assert moved.address != old
-        await until(lambda: three.running["n1"].get("n2").address == moved.address, 3.0)  # type: ignore[union-attr]
-        await until(three.agree, 2.0)
+        await until(lambda: three.running["n1"].get("n2").address == moved.address, timeout_s=3.0)  # type: ignore[union-attr]
+        await until(three.agree, timeout_s=2.0)
         assert three.told(Change.FAILED) == []
 
 
@@ -318,7 +314,7 @@ async def test_a_newcomer_with_a_taken_id_refuses_and_both_log_both_addresses(
 ) -> None:
     caplog.set_level(logging.ERROR)
     async with members(3) as three:
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         first = three.running["n2"].address
         with pytest.raises(IdConflict) as caught:
             await three.start("n2", [str(three.running["n0"].address)])
@@ -359,7 +355,7 @@ async def test_keys_rotate_without_losing_a_member() -> None:
     async with members() as three:
         for i, ring in enumerate(rings):
             await three.start(f"n{i}", [str(three.running["n0"].address)] if i else [], keyring=ring)
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         for act in (lambda r: r.install(new), lambda r: r.use(new), lambda r: r.remove(KEY)):
             for ring in rings:
                 act(ring)
@@ -372,7 +368,7 @@ async def test_keys_rotate_without_losing_a_member() -> None:
 
 async def test_another_cluster_on_the_same_wire_is_kept_out() -> None:
     async with members(2) as two:
-        await until(two.agree, 5.0)
+        await until(two.agree, timeout_s=5.0)
         async with make("x1", [str(two.running["n0"].address)], cluster_id="other") as stranger:
             assert stranger.status().phase == "searching"
             assert two.running["n0"].stats().dropped["cluster"] >= 1
@@ -390,14 +386,14 @@ async def test_a_member_whose_udp_is_blocked_lives_by_stream_and_is_warned_of(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with members(3) as three:
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         seeds = [str(three.running["n0"].address)]
         async with Deaf(
             node_id="deaf", keyring=Keyring([KEY]), cluster_id="test", bind=LOOPBACK, seeds=seeds
         ) as deaf:
-            await until(lambda: len(deaf.live_members()) == 4, 5.0)
+            await until(lambda: len(deaf.live_members()) == 4, timeout_s=5.0)
             found = [gossip.stats for gossip in three.running.values()]
-            await until(lambda: all(stats().core.totals.stream_only > 1 for stats in found), 20.0)
+            await until(lambda: all(stats().core.totals.stream_only > 1 for stats in found), timeout_s=20.0)
             rows: list[Member | None] = [g.get("deaf") for g in three.running.values()]
             assert all(row is not None and row.state is State.ALIVE for row in rows)
             assert three.told(Change.FAILED) == []
@@ -474,7 +470,7 @@ async def test_a_port_in_use_is_an_error() -> None:
 async def test_all_tasks_and_sockets_are_gone_after_the_block() -> None:
     before = asyncio.all_tasks()
     async with members(3) as three:
-        await until(three.agree, 5.0)
+        await until(three.agree, timeout_s=5.0)
         address = three.running["n0"].address
     assert asyncio.all_tasks() == before
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as again:
@@ -486,9 +482,9 @@ def test_members_live_on_uvloop_too() -> None:
 
     async def meet_and_part() -> None:
         async with members(3) as three:
-            await until(three.agree, 5.0)
+            await until(three.agree, timeout_s=5.0)
             await three.kill("n2")
-            await until(three.agree, 6.0)
+            await until(three.agree, timeout_s=6.0)
             assert await three.running["n1"].leave()
 
     uvloop.run(meet_and_part())

@@ -16,7 +16,8 @@ from node.worker.held.holding import Holding
 from node.worker.messages import TaskKey
 from node.worker.settings import WorkerSettings
 from tests.held import below_a_keeper
-from tests.process.worker_pool import WAIT_S, PoolUnderTest, is_alive, key_of, running_pool, until, usage_of
+from tests.process.worker_pool import WAIT_S, PoolUnderTest, is_alive, key_of, running_pool, usage_of
+from tests.waiting import until
 from tests.walls import needs_walls, walled_pool
 from workflow import codec
 from workflow.messages import Size

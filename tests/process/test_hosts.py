@@ -18,7 +18,8 @@ from node.worker.hosts.places import Place, leaving
 from node.worker.hosts.terms import HostFailed, Opened, Source, Wanted
 from node.worker.running_as import find_runner_user
 from node.worker.settings import WorkerSettings
-from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive, until
+from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive
+from tests.waiting import until
 from tests.walls import needs_walls
 from tests.wheels import make_wheel
 from thaiyyal import TriggerContext
@@ -122,7 +123,7 @@ async def running(folder, **settings):
         finally:
             pids = rig.hosts.pids()
             await rig.pool.close()
-            await until(lambda: rig.closed == rig.accepted)
+            await until(lambda: rig.closed == rig.accepted, timeout_s=20)
         assert not any(map(is_alive, pids))
 
 
@@ -151,7 +152,7 @@ async def test_a_connection_is_shared_until_it_fails_or_changes(rig):
     rig.change(host="elsewhere.test")
     error = (await rig.run("t.say", data={"text": "a", **ECHO})).error
     assert (error.code, error.retryable, error.type) == ("address_refused", False, "ConnectionFailed")
-    await until(lambda: rig.closed == 2)
+    await until(lambda: rig.closed == 2, timeout_s=20)
     assert (rig.accepted, rig.told) == (2, [None, "", None, "host"])
 
 
@@ -248,7 +249,7 @@ async def test_steps_wait_for_a_place_and_an_idle_host_ends(tmp_path):
         assert len(rig.hosts.pids()) == 1
         rig.pool.cancel(*busy)
         assert (await rig.result(waiting)).error is None
-        await until(lambda: not rig.hosts.pids())
+        await until(lambda: not rig.hosts.pids(), timeout_s=20)
 
 
 @pytest.mark.parametrize(("waiting", "expected"), [(0, [2]), (2, [2]), (3, [2, 1]), (9, [2, 1, 0])])
@@ -360,7 +361,7 @@ async def test_behind_a_wall_a_host_keeps_what_the_rules_permit_and_reaches_noth
     assert (rig.accepted, rig.pool.stats().walled) == (1, 0)
     assert not (await rig.value("t.about"))["may_write"]
     rig.rules = rig.rules.replace("refund", "other")
-    await until(lambda: rig.closed == 1)
+    await until(lambda: rig.closed == 1, timeout_s=20)
     error = (await rig.run("t.say", data={"text": "c", **ECHO})).error
     assert error.message.endswith(f"step refund/it may not connect to {host}:{rig.port}: no rule permits it")
     assert (await rig.run("t.dial", data={"port": rig.port})).error.type == "ConnectionRefusedError"

@@ -45,6 +45,7 @@ from node.identity.join_tokens import JoinToken, parse, secret_hash
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass
 from tests.unit.identity.certificates import authority_of, member
+from tests.waiting import until
 
 ONE_ANSWER_S = 3.0  # a join that is given up has heard the founder by then, also on a busy machine
 SECRET = b"the secret of the only token...."
@@ -130,9 +131,7 @@ async def serving(
 async def all_sockets_closed() -> None:
     """A failed handshake is noticed by both ends, each in its own time: nothing of it may outlive the test."""
     transports = asyncio.get_running_loop()._transports  # type: ignore[attr-defined]
-    async with asyncio.timeout(10):
-        while any(transport._sock is not None for transport in list(transports.values())):
-            await asyncio.sleep(0.002)
+    await until(lambda: not any(transport._sock is not None for transport in list(transports.values())))
 
 
 @asynccontextmanager

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.node_process import NodeProcess, node, run_cli
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Execution, SyncClient
 
 Node = dict[str, Any]
@@ -74,13 +75,11 @@ def kinds(client: SyncClient, execution: Execution, type: str) -> list[Any]:
 
 
 def wait_for(client: SyncClient, execution_id: str, waits_for: str) -> None:
-    deadline = time.monotonic() + 10
-    while time.monotonic() < deadline:
+    def is_waiting() -> bool:
         steps = client.get(execution_id, steps=True).steps or ()
-        if any((step.waits_for or "").startswith(waits_for) for step in steps):
-            return
-        time.sleep(0.01)
-    raise AssertionError(f"nothing waits for {waits_for}")
+        return any((step.waits_for or "").startswith(waits_for) for step in steps)
+
+    eventually(is_waiting, what=f"a step that waits for {waits_for}", every_s=0.01)
 
 
 # --- guards, policies, errors -----------------------------------------------------------------------------

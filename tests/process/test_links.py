@@ -15,7 +15,8 @@ import pytest
 
 from node.errors import OutcomeUnknown
 from node.links import Calls, LinkClass
-from tests.unit.links.rig import End, identity_of, identity_to_json, mesh, until
+from tests.unit.links.rig import End, identity_of, identity_to_json, mesh
+from tests.waiting import DEADLINE_S, until
 
 
 class Remote:
@@ -41,7 +42,7 @@ class Remote:
         self, matches: Callable[[dict[str, Any]], object], timeout_s: float = 10.0
     ) -> dict[str, Any]:
         """The first event that matches, old ones included."""
-        await until(lambda: any(matches(each) for each in self.events), timeout_s)
+        await until(lambda: any(matches(each) for each in self.events), timeout_s=timeout_s)
         return next(each for each in self.events if matches(each))
 
     async def end(self) -> None:
@@ -92,7 +93,7 @@ async def test_frames_between_processes_arrive_all_and_in_order() -> None:
         def all_there(event: dict[str, Any]) -> bool:
             return event.get("received") == {"a": 20_000, "c": 300}
 
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while not any(all_there(event) for event in b.events):
                 b.tell(status=1)
                 await asyncio.sleep(0.05)

@@ -17,8 +17,8 @@ import pytest
 from node.worker import parting
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import run_cli
-from tests.process.worker_pool import running_pool, until
-from tests.waiting import eventually
+from tests.process.worker_pool import running_pool
+from tests.waiting import eventually, until
 from thaiyyal.client import Start, SyncClient
 
 STEPS = "tests.process.parting_steps"

@@ -356,7 +356,7 @@ def test_clients_that_send_or_read_slowly_hold_up_no_other(cluster: Cluster) -> 
         for _ in range(uploads_max - 10):
             begin_upload()
         eventually(lambda: status_of_an_upload() == 429, what="no more uploads")
-    eventually(lambda: status_of_an_upload() == 201, what="the places are free again")
+    eventually(lambda: status_of_an_upload() == 201, timeout_s=20, what="the places are free again")
 
 
 class Tenant:

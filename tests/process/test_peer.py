@@ -23,6 +23,7 @@ from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from tests import login
 from tests.node_process import node
+from tests.waiting import until
 from thaiyyal.client import Client, ClientError, SyncClient
 
 HOLD: dict[str, Any] = {
@@ -95,9 +96,7 @@ async def test_a_node_whose_neighbours_have_moved_says_where_it_looked_and_what_
     try:
         assert peer._up is not None
         neighbours = peer._up.node.links.neighbours
-        async with asyncio.timeout(30):
-            while not neighbours.join_error:
-                await asyncio.sleep(0.01)
+        await until(lambda: neighbours.join_error)
         assert "no other node answers at 127.0.0.1:9: start" in neighbours.join_error
         assert "start this one with --join HOST:PORT" in neighbours.join_error
         assert "SSLContext" not in neighbours.join_error

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.process.raft_cluster import Cluster, Refused, Writers, check
+from tests.waiting import DEADLINE_S
 
 SMALL = {"snapshot_log_entries": 300}
 """Snapshots come often, so that restarts and catching up go through them."""
@@ -124,7 +125,7 @@ async def test_a_voter_that_was_away_past_compaction_catches_up_by_snapshot_with
         end = (await leader.ask("status"))["applied_index"]
         assert (await leader.ask("status"))["first_index"] > 5
         await away.start()
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while (await away.ask("status"))["applied_index"] < end:
                 await asyncio.sleep(0.02)
         assert (await away.ask("status"))["snapshot_index"] > 0
@@ -158,7 +159,7 @@ async def test_three_voters_become_five_and_three_again_under_load(tmp_path: Pat
 
 async def _as_leader(cluster: Cluster, operation: str, *arguments: str) -> None:
     """Ask whoever leads until it is done; a change may have to wait for the one before, or for a learner."""
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             leader = await cluster.leader()
             try:

@@ -90,6 +90,7 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
     check = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}, "cluster": True}
     eventually(
         lambda: "rule signed" in str(worker.request("POST", "/v1/workflows:validate", check)),
+        timeout_s=20,
         what="the worker hears of the rule",
     )
     assert "without a signature (it names ann)" in await said("access why workflows:write refund")

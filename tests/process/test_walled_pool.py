@@ -17,7 +17,8 @@ from node.worker.proxies import Proxies
 from node.worker.running_as import RunnerUser
 from node.worker.walls import turns, walled
 from node.worker.walls.wall import counts_processes_apart
-from tests.process.worker_pool import is_alive, key_of, until
+from tests.process.worker_pool import is_alive, key_of
+from tests.waiting import until
 from tests.walls import WALLED, needs_walls, walled_pool
 from workflow.steps.base import NamedClient
 
@@ -74,7 +75,9 @@ async def test_tasks_that_wait_are_judged_by_the_rules_as_they_are_when_their_tu
             pool.rules = after
             assert await pool.is_walled(key_of(running)) == bool(before)
             assert await pool.is_walled(key_of(waiting)) == bool(after)
-        await until(lambda: not pool.pool.stats().walled)  # nothing will have those rights again
+        await until(
+            lambda: not pool.pool.stats().walled, timeout_s=20
+        )  # nothing will have those rights again
 
 
 async def test_cancel_timeout_and_death_are_told_as_of_shared_runners():

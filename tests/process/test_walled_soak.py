@@ -9,7 +9,8 @@ import random
 import pytest
 
 from node.worker.walls import turns
-from tests.process.worker_pool import result_of, until
+from tests.process.worker_pool import result_of
+from tests.waiting import until
 from tests.walls import WALLED, needs_walls, walled_pool
 from workflow import codec
 

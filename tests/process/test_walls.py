@@ -12,7 +12,8 @@ import pytest
 
 from benchmarks.report import children_of
 from tests.door_rig import door_node, one_step, put_rules, run
-from tests.process.worker_pool import is_alive, until
+from tests.process.worker_pool import is_alive
+from tests.waiting import until
 from tests.walls import STEPS, WALLED, needs_walls
 
 pytestmark = needs_walls
@@ -130,4 +131,4 @@ async def test_at_last_all_that_is_behind_a_wall_dies_with_the_node(served):
         family += children_of(pid)
     assert "sleep\n" in [Path(f"/proc/{pid}/comm").read_text() for pid in family if is_alive(pid)]
     os.kill(served.pid, signal.SIGKILL)
-    await until(lambda: not any(map(is_alive, family)))
+    await until(lambda: not any(map(is_alive, family)), timeout_s=20)

@@ -15,7 +15,8 @@ import pytest
 from node.worker.messages import Lost, TaskKey
 from node.worker.runner import RESULTS_HELD_MAX
 from node.worker.supervisor import WorkerStartFailed
-from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool, until
+from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool
+from tests.waiting import until
 
 CANCEL_S_MAX = 0.2  # the promise; the machine may be busy, so tests allow this much more:
 SLACK_S = 0.3
@@ -138,7 +139,7 @@ async def test_what_a_step_has_started_dies_with_its_runner(tmp_path: Path):
         assert is_alive(child)
         under_test.pool.cancel(*key)
         await under_test.outcome(key)
-        await until(lambda: not is_alive(child))
+        await until(lambda: not is_alive(child), timeout_s=20)
 
 
 async def test_no_runner_outlives_a_node_that_is_killed(tmp_path: Path):
@@ -167,7 +168,7 @@ asyncio.run(main())
     finally:
         node.kill()
         node.wait()
-    await until(lambda: not any(map(is_alive, pids)))
+    await until(lambda: not any(map(is_alive, pids)), timeout_s=20)
 
 
 # ---- too long

@@ -13,7 +13,8 @@ import pytest
 from node.errors import Overloaded
 from node.worker.messages import TaskHeartbeat, TaskKey
 from node.worker.supervisor import WorkerStartFailed
-from tests.process.worker_pool import PoolUnderTest, key_of, running_pool, until, usage_of
+from tests.process.worker_pool import PoolUnderTest, key_of, running_pool, usage_of
+from tests.waiting import until
 from workflow import codec
 from workflow.messages import TRY_BITS
 from workflow.values import Bytes

@@ -164,13 +164,6 @@ async def running_pool(**options: Any) -> AsyncIterator[PoolUnderTest]:
         await under_test.pool.close()
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for something that nobody announces: a file that a step makes, a process that ends."""
-    async with asyncio.timeout(WAIT_S):
-        while not condition():
-            await asyncio.sleep(0.002)
-
-
 def is_alive(pid: int) -> bool:
     """Is there such a process, and is it no zombie?"""
     try:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster_rig import AUTOPILOT, Rig
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -27,9 +28,9 @@ async def grow(rig: Rig, *names: str) -> None:
 
 async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vote(rig: Rig) -> None:
     await grow(rig, "n1", "n2")
-    await rig.until(lambda: rig.learners() == ["n2"])
+    await until(lambda: rig.learners() == ["n2"])
     leader = await rig.leader()
-    await rig.until(lambda: "ready and waits for another" in leader.control.steering.last_decision.next)
+    await until(lambda: "ready and waits for another" in leader.control.steering.last_decision.next)
     assert rig.voters() == ["n1"]
     view = await rig.nodes["n2"].control.view()
     assert (view.voters, view.losses_survived, view.voters_wanted) == (1, 0, 3)
@@ -37,7 +38,7 @@ async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vot
 
     await rig.join("n3")
     await rig.until_voters("n1", "n2", "n3")
-    await rig.until(lambda: leader.control.steering.last_decision.next == "")
+    await until(lambda: leader.control.steering.last_decision.next == "")
     view = await rig.nodes["n3"].control.view()
     assert (view.voters, view.voters_live, view.losses_survived) == (3, 3, 1)
 
@@ -60,7 +61,7 @@ async def test_a_dead_voter_is_replaced_after_a_while_and_its_return_changes_not
 
 async def test_a_draining_leader_hands_over_and_is_replaced(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3", "n4")
-    await rig.until(lambda: len(rig.voters()) == 3)
+    await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()
     asked = next(node for node in rig.nodes.values() if node is not leader)
     await asked.control.drain(leader.name, on=True)
@@ -76,7 +77,7 @@ async def test_three_become_five_when_five_are_wanted(tmp_path: Path) -> None:
     try:
         await grow(rig, "n1", "n2", "n3", "n4")
         await rig.until_voters("n1", "n2", "n3")
-        await rig.until(lambda: rig.learners() == ["n4"])
+        await until(lambda: rig.learners() == ["n4"])
         await rig.join("n5")
         await rig.until_voters("n1", "n2", "n3", "n4", "n5")
         view = await rig.nodes["n1"].control.view()
@@ -90,9 +91,9 @@ async def test_three_become_one_when_one_leaves(rig: Rig) -> None:
     await rig.until_voters("n1", "n2", "n3")
     leaver = next(node for node in rig.nodes.values() if not node.leads)
     await leaver.control.leave()
-    await rig.until(lambda: leaver.left)
+    await until(lambda: leaver.left)
     await leaver.stop()
-    await rig.until(lambda: len(rig.voters()) == 1 and len(rig.learners()) == 1)
+    await until(lambda: len(rig.voters()) == 1 and len(rig.learners()) == 1)
     view = await (await rig.leader()).control.view()
     assert (view.members, view.voters) == (2, 1)
     # The leader's voice alone is enough now.
@@ -101,10 +102,10 @@ async def test_three_become_one_when_one_leaves(rig: Rig) -> None:
 
 async def test_the_leader_leaves_and_the_others_go_on(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3", "n4")
-    await rig.until(lambda: len(rig.voters()) == 3)
+    await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()
     await leader.control.leave()
-    await rig.until(lambda: leader.left)
+    await until(lambda: leader.left)
     await leader.stop()
     await rig.until_voters(*({"n1", "n2", "n3", "n4"} - {leader.name}))
     view = await (await rig.leader()).control.view()
@@ -113,7 +114,7 @@ async def test_the_leader_leaves_and_the_others_go_on(rig: Rig) -> None:
 
 async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3")
-    await rig.until(lambda: set(rig.learners()) | set(rig.voters()) == {"n1", "n2", "n3"})
+    await until(lambda: set(rig.learners()) | set(rig.voters()) == {"n1", "n2", "n3"})
     await rig.until_voters("n1", "n2", "n3")
     leader = await rig.leader()
     fourth = await rig.join("n4")
@@ -121,17 +122,17 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     fourth.coordinator.history_is_complete = False
     drained = next(node for node in rig.nodes.values() if not node.leads and node is not fourth)
     await leader.control.drain(drained.name, on=True)
-    await rig.until(lambda: "n4 copies the history" in leader.control.steering.last_decision.next)
+    await until(lambda: "n4 copies the history" in leader.control.steering.last_decision.next)
     assert "n4" not in rig.voters()
     fourth.coordinator.history_is_complete = True
-    await rig.until(lambda: "n4" in rig.voters() and drained.name not in rig.voters())
+    await until(lambda: "n4" in rig.voters() and drained.name not in rig.voters())
 
 
 async def test_a_drain_goes_on_under_the_next_leader(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3", "n4")
-    await rig.until(lambda: len(rig.voters()) == 3)
+    await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()
     drained = next(name for name in rig.voters() if name != leader.name)
     await leader.coordinator.drain_member(drained)
     await leader.control.steering.step_down(2.0)
-    await rig.until(lambda: drained not in rig.voters() and len(rig.voters()) == 3)
+    await until(lambda: drained not in rig.voters() and len(rig.voters()) == 3)

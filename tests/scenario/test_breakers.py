@@ -5,10 +5,8 @@ Real logs, coordinators and engines in one process; links in memory.
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -21,6 +19,7 @@ from node.coordinator.state.state import Stage
 from node.features.queues.questions import ForceBreaker, ListBreakers
 from tests.scenario.test_forwarding import running
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
+from tests.waiting import until
 from workflow.messages import SegmentResult, StepError, Task
 
 PLAN = msgspec.structs.replace(
@@ -55,12 +54,6 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     return sink
 
 
-async def wait_for(condition: Any) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.01)
-
-
 async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Path, sink: Sink) -> None:
     async with running(tmp_path) as cluster:
         engine = cluster.nodes["w"].engine
@@ -69,11 +62,11 @@ async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Pa
         leader = await cluster.leader()
         assert leader.coordinator is not None
         old = leader.coordinator.replica.state
-        await wait_for(lambda: old.breakers.rows)
+        await until(lambda: old.breakers.rows)
         late = [view.id for view in await engine.start(requests[20:]) if not isinstance(view, Exception)]
         assert len(late) == 20
         (id,) = old.breakers.rows
-        await wait_for(lambda: old.breakers.count(id) >= 20)
+        await until(lambda: old.breakers.count(id) >= 20)
         asked = dict(sink.calls)
         assert not set(late) & set(asked), "what is held was not tried"
 
@@ -98,5 +91,5 @@ async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Pa
             assert sink.calls[execution_id] == 1
         assert state.breakers.parked == {}
         await engine.ask(ForceBreaker(id, "auto"))
-        await wait_for(lambda: not state.breakers.rows)
+        await until(lambda: not state.breakers.rows)
         check_invariants(state)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -13,6 +12,7 @@ from node.coordinator.engine import StartRequest
 from tests.cluster_rig import Node, Rig
 from tests.unit.coordinator.plans import Seg, done, make_plan, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans
+from tests.waiting import until
 from workflow.messages import SegmentResult, Task
 
 DATE = make_plan([Seg(effect="wait")], name="date")
@@ -42,12 +42,11 @@ def work(node: Node, date: float) -> None:
 
 async def until_told(rig: Rig, leader: Node, name: str, words: str) -> None:
     """`members` says this of a node."""
-    for _ in range(1000):
-        details = {member.id: member.detail for member in await leader.control.members()}
-        if details[name] == words:
-            return
-        await asyncio.sleep(0.005)
-    raise AssertionError(f"{name}: {details[name]!r} is not {words!r}")
+
+    async def is_reported() -> bool:
+        return {member.id: member.detail for member in await leader.control.members()}[name] == words
+
+    await until(is_reported, what=f"{name}: {words}")
 
 
 async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: Rig) -> None:
@@ -57,7 +56,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     work(first, date)
     (view,) = await first.coordinator.start([StartRequest(execution_id=f"{1:026x}", workflow=b"date")])
     assert not isinstance(view, Exception)
-    await rig.until(lambda: first.coordinator.stats()["timers"] == 1)
+    await until(lambda: first.coordinator.stats()["timers"] == 1)
     wrong.clock.ahead_s = 3600.0
     await first.control.transfer_leadership(wrong.name)
     leader = await rig.leader()

@@ -11,7 +11,6 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,6 +23,7 @@ from node.features.dead_letters.views import LetterFilter
 from tests.scenario.test_forwarding import Cluster, running
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import Plans
+from tests.waiting import DEADLINE_S, until
 from workflow import codec
 from workflow.messages import RetryPolicy, SegmentResult, StepPolicy, Task
 
@@ -54,12 +54,6 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     return sink
 
 
-async def wait_for(condition: Any) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.01)
-
-
 async def dead(cluster: Cluster, count: int) -> list[str]:
     """Start so many through the node without a replica; all become dead letters."""
     engine = cluster.nodes["w"].engine
@@ -70,7 +64,7 @@ async def dead(cluster: Cluster, count: int) -> list[str]:
     leader = await cluster.leader()
     assert leader.coordinator is not None
     letters = leader.coordinator.replica.state
-    await wait_for(lambda: len(letters.deadletters) == count)
+    await until(lambda: len(letters.deadletters) == count)
     return [answer.id for answer in answers if not isinstance(answer, Exception)]
 
 
@@ -86,7 +80,7 @@ async def agreeing(cluster: Cluster) -> AsyncIterator[None]:
         if node.coordinator is None:
             continue
         replica = node.coordinator.replica
-        await wait_for(lambda replica=replica: replica.applied_index >= target)
+        await until(lambda replica=replica: replica.applied_index >= target)
         check_invariants(replica.state)
         images.append((dict(replica.state.deadletters.letters), replica.state.deadletters.totals))
     assert all(image == images[0] for image in images)
@@ -139,13 +133,13 @@ async def test_a_change_of_many_is_finished_by_the_next_leader_and_takes_nothing
         totals = leader.coordinator.replica.state.deadletters.totals
         engine = cluster.nodes["w"].engine
         changing = asyncio.ensure_future(change_all(engine.ask, "redrive", ALL))
-        await wait_for(lambda: totals.redriven > 0)
+        await until(lambda: totals.redriven > 0)
         assert totals.redriven < count, "it was finished before the leader went"
         if how == "kill":
             await cluster.kill(leader)
         elif how == "isolate":
             cluster.network.isolate(leader.name)
-            await wait_for(lambda: engine.watch.leader_id not in (None, leader.name))
+            await until(lambda: engine.watch.leader_id not in (None, leader.name))
             cluster.network.heal()
         else:
             assert leader.raft is not None
@@ -157,7 +151,7 @@ async def test_a_change_of_many_is_finished_by_the_next_leader_and_takes_nothing
         now = await cluster.leader()
         assert now.coordinator is not None
         state = now.coordinator.replica.state
-        await wait_for(lambda: state.deadletters.totals.made == 2 * count)
+        await until(lambda: state.deadletters.totals.made == 2 * count)
         assert state.deadletters.totals.redriven == count
         generations = Counter(letter.generation for letter in state.deadletters.letters.values())
         assert generations == {1: count}
@@ -183,7 +177,7 @@ async def test_one_decision_that_is_repeated_at_the_next_leader_is_a_success(
         assert leader.coordinator is not None
         letters = leader.coordinator.replica.state.deadletters
         cut = False
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while not changing.done():
                 await asyncio.sleep(0)
                 if not letters.letters and not cut:

@@ -31,6 +31,7 @@ from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from tests.forward_rig import Begun, Wires
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import FakeWorkers, Plans
+from tests.waiting import DEADLINE_S, until
 from workflow.messages import SegmentResult, Task
 
 TWO = chain(2)
@@ -133,7 +134,7 @@ class Cluster:
         self.nodes: dict[str, Node] = {}
 
     async def leader(self) -> Node:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 for node in self.nodes.values():
                     if node.coordinator is not None and node.coordinator.is_leading:
@@ -270,7 +271,7 @@ async def test_starts_survive_leaders_that_are_cut_off(tmp_path: Path) -> None:
         async def isolate_and_heal() -> None:
             leader = await cluster.leader()
             cluster.network.isolate(leader.name)
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 while (await cluster.leader()) is leader:
                     await asyncio.sleep(0.01)
             cluster.network.heal()
@@ -331,7 +332,7 @@ async def test_starts_survive_changes_of_leader_over_real_links(tmp_path: Path, 
                     await leader.raft.transfer_leadership()
                 return
             cluster.network.isolate(leader.name)
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 while (await cluster.leader()) is leader:
                     await asyncio.sleep(0.01)
             cluster.network.heal()
@@ -359,9 +360,7 @@ async def connect(meshes: dict[str, Mesh], ports: dict[str, int]) -> None:
             if other != name:
                 mesh.set_address(other, f"127.0.0.1:{ports[other]}")
                 mesh.want(other, LinkClass.API)
-    async with asyncio.timeout(10):
-        while not all(len(mesh.peers_up(LinkClass.API)) == len(NODES) - 1 for mesh in meshes.values()):
-            await asyncio.sleep(0.01)
+    await until(lambda: all(len(mesh.peers_up(LinkClass.API)) == len(NODES) - 1 for mesh in meshes.values()))
 
 
 async def test_a_client_follows_an_execution_across_leaders(tmp_path: Path) -> None:

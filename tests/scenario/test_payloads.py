@@ -19,7 +19,8 @@ from node.errors import NotFound, StorageFull, TooLarge, Unavailable
 from node.values.in_runner import RunnerPayloads
 from node.values.references import CHUNK_BYTES, Reference, find, manifest_of, object_path
 from node.worker.messages import TaskOutcome
-from tests.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, until, value
+from tests.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, value
+from tests.waiting import until
 from workflow.messages import SegmentResult
 
 

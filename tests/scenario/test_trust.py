@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -27,6 +27,7 @@ from node.identity.authority import Authority, make_key_and_csr
 from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_identity
 from node.identity.keeper import IdentityKeeper
 from tests.cluster_rig import Links, MemoryCalls
+from tests.waiting import until
 
 LIMITS = MembersLimits()
 
@@ -153,12 +154,6 @@ async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         for node in log.nodes.values():
             await stack.enter_async_context(node.running())
         yield log
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 def settled(log: Log) -> bool:

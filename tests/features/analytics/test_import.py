@@ -164,7 +164,9 @@ def test_uploads_that_never_end_take_their_tenants_places_only_until_their_clien
     finally:
         for link in links:
             link.close()
-    eventually(lambda: not list(node.data_dir.glob("analytics/work/*")), what="no upload is left")
+    eventually(
+        lambda: not list(node.data_dir.glob("analytics/work/*")), timeout_s=30, what="no upload is left"
+    )
     assert [send(node, "HEAD", "export")[0] for _ in range(5)] == [200] * 5
 
 
@@ -192,7 +194,9 @@ def test_a_tenant_has_so_many_logs_of_so_many_bytes_and_all_have_their_share_of_
 def test_every_voter_has_the_logs_also_one_that_is_new_was_away_or_has_a_damaged_file(tmp_path):
     def has(node, wanted):
         select = "SELECT workflow, count(*) FROM steps GROUP BY 1 ORDER BY 1"
-        eventually(lambda: rows(node, select) == [[f"log/{name}", 12] for name in wanted], what="logs")
+        eventually(
+            lambda: rows(node, select) == [[f"log/{name}", 12] for name in wanted], timeout_s=60, what="logs"
+        )
 
     def sync(*more):
         done = run_cli(

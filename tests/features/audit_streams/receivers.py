@@ -22,6 +22,8 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceResponse,
 )
 
+from tests.waiting import eventually
+
 RSYSLOG: Final = shutil.which("rsyslogd") or shutil.which("rsyslogd", path="/usr/sbin")
 HAS_RSYSLOG: Final = RSYSLOG is not None and any(Path("/usr/lib").glob("*/rsyslog/lmnsd_gtls.so"))
 NO_RSYSLOG: Final = "no rsyslog with TLS: install rsyslog and rsyslog-gnutls"
@@ -122,12 +124,7 @@ def rsyslog(folder: Path, papers: Papers) -> Iterator[Rsyslog]:
 
 
 def _wait_for_port(port: int) -> None:
-    deadline = time.monotonic() + 30
-    while True:
-        with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
-            return
-        assert time.monotonic() < deadline, f"nobody listens at {port}"
-        time.sleep(0.02)
+    eventually(lambda: socket.create_connection(("127.0.0.1", port)), what=f"port {port}").close()
 
 
 Verdict = tuple[int, dict[str, str], bytes]

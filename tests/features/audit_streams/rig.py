@@ -21,6 +21,7 @@ from node.features.audit_streams.state import LEVEL, STREAMS, Spec, Stream
 from node.features.audit_streams.views import StreamView
 from node.worker.settings import WorkerSettings
 from tests.unit.coordinator.rig import running
+from tests.waiting import until
 
 QUICK = Pace(
     look_s=0.02,
@@ -69,11 +70,10 @@ class Leader:
         return await GetStream("", "siem").answer(self.engine)
 
     async def until(self, condition: Callable[[StreamView], object]) -> StreamView:
-        deadline = asyncio.get_running_loop().time() + 20
-        while not condition(view := await self.view()):
-            assert asyncio.get_running_loop().time() < deadline, view
-            await asyncio.sleep(0.01)
-        return view
+        async def matching_view():
+            return condition(view := await self.view()) and view
+
+        return await until(matching_view, every_s=0.01)
 
     async def until_confirmed(self) -> StreamView:
         """All records are, and the replicated state says so."""

@@ -16,6 +16,7 @@ from node.features.audit_streams.questions import DeleteStream, PauseStream
 from node.worker.settings import WorkerSettings
 from tests.features.audit_streams.receivers import partly, web
 from tests.features.audit_streams.rig import leading
+from tests.waiting import until
 from workflow.steps.base import Settings
 
 
@@ -268,9 +269,7 @@ async def test_a_paused_stream_keeps_its_place_and_a_deleted_one_is_silent(tmp_p
             await leader.streamer.drain()
             assert leader.row.progress.up_to == 6
             await DeleteStream("", "siem").answer(leader.engine, False)
-            async with asyncio.timeout(30):
-                while any(task.get_name() == "audit stream" for task in asyncio.all_tasks()):
-                    await asyncio.sleep(0.01)
+            await until(lambda: not any(task.get_name() == "audit stream" for task in asyncio.all_tasks()))
 
 
 async def test_what_is_gone_is_named_and_an_archive_that_is_away_holds_up_nothing_new(tmp_path, monkeypatch):

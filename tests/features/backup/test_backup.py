@@ -42,6 +42,7 @@ from raft.files import DataDirectoryLocked, DirectoryLock
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig, raise_level
+from tests.waiting import until
 from workflow.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
 
 TWO = chain(2)
@@ -98,9 +99,7 @@ async def back_up(engine: Coordinator, path: Path) -> Path:
 
 
 async def settled(engine: Coordinator) -> None:
-    async with asyncio.timeout(10):
-        while engine.replica.durable_index() < engine.replica.applied_index:
-            await asyncio.sleep(0.005)
+    await until(lambda: engine.replica.durable_index() >= engine.replica.applied_index)
 
 
 @pytest.fixture

@@ -16,7 +16,8 @@ from node.features.backup.payloads import FOLDER
 from node.features.backup.restore import restore_backup
 from node.features.backup.writing import write_backup
 from node.values.references import CHUNK_BYTES, manifest_of
-from tests.payload_rig import PayloadNode, three_voters, until, value
+from tests.payload_rig import PayloadNode, three_voters, value
+from tests.waiting import until
 
 
 async def back_up(coordinator: Coordinator, path: Path) -> None:

@@ -194,7 +194,6 @@ def test_tenants_roles_and_rules_decide_and_the_audit_log_has_it(voter, client, 
     told = ("http: base_url, token", f"+{echo.place}", "testConnection")
     eventually(
         lambda: all(each in str(voter.request("GET", "/v1/audit?limit=500")) for each in told),
-        timeout_s=10,
         what="the records",
     )
 
@@ -240,7 +239,7 @@ def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_
     (tmp_path / "key").write_text((tmp_path / "key").read_text().splitlines()[0])
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
     with node(tmp_path / "new", *options, *both) as new, new.client() as client:
-        eventually(lambda: client.connections.test("shop").ok, timeout_s=10, what="a test that passes")
+        eventually(lambda: client.connections.test("shop").ok, what="a test that passes")
         assert echo.logins[-1] == "Bearer long-lived"
 
 
@@ -250,10 +249,7 @@ def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_sec
     assert f"`thaiyyal-node connections allow api {echo.place}`" in refused["message"]
     client.connections.allow("api", echo.place)
     assert "Bearer [secret api.token]" in run(voter, "fetch")["error"]["message"]
-    assert (
-        eventually(lambda: client.connections.get("api").last_error, timeout_s=10, what="its error")["field"]
-        == "token"
-    )
+    assert eventually(lambda: client.connections.get("api").last_error, what="its error")["field"] == "token"
     for number in range(5):
         client.connections.set("api", {"token": f"{{{{ token }}}} {number}"})
         assert run(voter, "fetch")["final_output"] == {

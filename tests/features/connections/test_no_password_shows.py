@@ -155,9 +155,7 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
             said[how] = run(worker, how, one_step("a", "blab.tell", how=how, connection="me"))
             assert said[how]["error"]
         assert (
-            eventually(
-                lambda: ask("GET", "/v1/connections/nobody")["last_error"], timeout_s=10, what="its error"
-            )["field"]
+            eventually(lambda: ask("GET", "/v1/connections/nobody")["last_error"], what="its error")["field"]
             == "password"
         )
         ask("POST", "/v1/workflows", {"id": "told", "workflow": one_step("a", "number", value=1)})
@@ -179,7 +177,6 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
             ask("POST", f"{path}/dry-run", {"at": "earliest", "count": 1})
         eventually(
             lambda: "printed [secret" in str(ask("GET", f"/v1/executions/{ended['id']}/logs")),
-            timeout_s=10,
             what="its lines",
         )
         for each in ask("GET", "/v1/executions")["executions"]:

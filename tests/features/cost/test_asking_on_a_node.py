@@ -16,7 +16,7 @@ from node.features.access.leader import Admitting
 from tests.level2_rig import level2
 from tests.node_process import NodeProcess, run_cli
 from tests.node_process import node as started
-from tests.process.worker_pool import until
+from tests.waiting import until
 from thaiyyal.answers import ExecutionFailed
 from workflow.resources import GIB
 

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from tests.decisions_rig import Deciding, deciding
-from tests.scenario.level2.test_decisions import until, waits
+from tests.scenario.level2.test_decisions import waits
 from tests.scenario.level2.test_running import edges, node
+from tests.waiting import until
 from thaiyyal.client import Client
 from thaiyyal.decisions import Approval
 

@@ -20,6 +20,7 @@ from node.features.decisions.questions import Agree, GetRequest, TakeUp
 from node.features.kv.api import put_value
 from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.waiting import DEADLINE_S
 
 RULES = """
 @id("all") @agree("1 of finance") forbid (principal in Group::"authors",
@@ -269,7 +270,7 @@ async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
     monkeypatch.setattr(background, "LOOK_S", 0.01)
     monkeypatch.setattr(questions, "TURN_S", 0.0)
     looking = asyncio.create_task(node.decisions.run())
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while (await ask(node, "root admins", "GET", "/v1/decisions/rq-2"))[1]["status"] != "done":
             await asyncio.sleep(0.01)
     assert not looking.done()

@@ -17,6 +17,7 @@ from node.features.graphql.background import Resolvers
 from node.graphql.messages import Job
 from tests.features.graphql.hands import process_of
 from tests.unit.graphql.schema_file import openapi
+from tests.waiting import until
 
 HERE = SimpleNamespace(pid=os.getpid())
 
@@ -37,9 +38,7 @@ async def ask(part: Resolvers, document: bytes = b"") -> bytes:
 
 
 async def wait_gone() -> None:
-    async with asyncio.timeout(30):
-        while process_of(HERE) is not None:
-            await asyncio.sleep(0.01)
+    await until(lambda: process_of(HERE) is None)
 
 
 async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_silent(

@@ -14,6 +14,7 @@ from node.features.migrations.state import PROGRESS
 from tests.decisions_rig import ask, deciding
 from tests.features.migrations.play import LETTER, signal, value
 from tests.marked import flow
+from tests.waiting import until
 from thaiyyal.client import ApiError, Start
 
 OLD = flow(signal("go"), value("sum", "1 / 0", LETTER), edges="go>sum")
@@ -40,12 +41,6 @@ async def node(tmp_path):
 async def client(node):
     async with node.client("olga", "operators") as client:
         yield client
-
-
-async def until(condition) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 def live(node):

@@ -11,6 +11,7 @@ from node.features.optimizing.inquiries import Findings, FindSuggestions
 from node.features.optimizing.room import Sample, spare_between
 from tests.features.optimizing.trying_rig import found, order, trying
 from tests.releases_rig import refused
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -62,9 +63,7 @@ async def test_left_to_itself_the_leader_looks_and_auto_tries_what_is_found(rig,
     rig.wait(3600)
     running = asyncio.create_task(rig.office.run())
     try:
-        async with asyncio.timeout(30):
-            while rig.workflow.running is None:
-                await asyncio.sleep(0.01)
+        await until(lambda: rig.workflow.running is not None)
     finally:
         running.cancel()
     assert await rig.open() == {1: "trying"}

@@ -23,6 +23,7 @@ from node.features.regions.questions import BeginDrill
 from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import Cluster, Worker
 from tests.unit.coordinator.plans import Seg, done, make_plan
+from tests.waiting import until
 from workflow.messages import StepPolicy, Task
 from workflow.placing import PREFERRED
 from workflow.regions import REGION
@@ -226,10 +227,8 @@ class World(Cluster):
         await BeginDrill(region, for_s).answer(self.coordinator, False)
 
     async def when(self, condition: Any, within_s: float = 150.0) -> None:
-        end = asyncio.get_running_loop().time() + within_s
-        while not condition():
-            assert asyncio.get_running_loop().time() < end, f"did not happen in time: {self.row}"
-            await asyncio.sleep(0.05)
+        """Assert that the condition holds within a liveness bound, in virtual time."""
+        await until(condition, every_s=0.05, timeout_s=within_s)
 
     async def report(self) -> Drill:
         await self.when(lambda: self.row.phase == "ended")

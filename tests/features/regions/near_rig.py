@@ -25,7 +25,8 @@ from node.features import questions
 from node.links.settings import LinkClass
 from node.sites import Site
 from raft import Settings
-from tests.payload_rig import PayloadNode, PayloadRig, until
+from tests.payload_rig import PayloadNode, PayloadRig
+from tests.waiting import until
 
 RAFT = Settings(election_timeout_min_s=30.0, election_timeout_max_s=60.0, heartbeat_interval_s=0.05)
 """The founder stays the leader, on any machine."""

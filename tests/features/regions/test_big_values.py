@@ -11,7 +11,8 @@ import pytest
 from node.cluster.payloads import wire
 from node.cluster.payloads.spreading import copies_outside, is_worth_waiting
 from tests.features.regions.near_rig import NearRig, spread
-from tests.payload_rig import until, value
+from tests.payload_rig import value
+from tests.waiting import until
 
 CHUNKS = 3
 

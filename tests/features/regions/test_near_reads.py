@@ -21,8 +21,8 @@ from node.errors import NotFound, OutcomeUnknown, Unavailable
 from node.features.steering.questions import Cancel
 from node.links.settings import LinkClass
 from tests.features.regions.near_rig import Near, NearRig, neighbour, spread
-from tests.payload_rig import until
 from tests.unit.coordinator.rig import FakeWorkers
+from tests.waiting import until
 
 T = TypeVar("T")
 

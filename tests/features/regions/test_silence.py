@@ -14,7 +14,8 @@ from node.errors import Unavailable
 from node.features.regions.drills.silent import Listener
 from node.features.regions.drills.words import Heard, Quiet, Word
 from node.links import LinkClass
-from tests.unit.links.rig import ends, mesh, until
+from tests.unit.links.rig import ends, mesh
+from tests.waiting import until
 
 
 def silent(left_s: float = 60.0, *, number: int = 1, term: int = 1) -> Word:

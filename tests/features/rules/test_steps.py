@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from node.errors import Conflict
 from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.level2_rig import level2
+from tests.waiting import until
 
 BANK = """@id("bank")
 permit (principal in Workflow::"refund", action == Action::"connect", resource == Host::"bank.example:443");"""
@@ -114,9 +114,7 @@ async def test_a_draft_with_rights_is_read_and_forked_as_its_workflow_is(node, n
         assert (await ask(node, EVE, "GET", path))[0] == status
         forked, _ = await ask(node, EVE, "POST", f"{path}/fork", {"from_step": "pay_out"})
         assert (forked < 300) == (status == 200)
-    async with asyncio.timeout(20):
-        while len(named) < 3:
-            await asyncio.sleep(0.001)
+    await until(lambda: len(named) >= 3)
     assert named == ["refund", "", ""]
 
 

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from tests.decisions_rig import Deciding, ask, deciding, token
-from tests.scenario.level2.test_decisions import until
+from tests.waiting import until
 
 PLAIN = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}]}
 NO_START = (

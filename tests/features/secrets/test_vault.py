@@ -153,7 +153,7 @@ def test_each_attempt_has_a_login_that_works_while_it_runs_and_is_gone_after_it(
     eventually(renewed_beyond_its_first_end, what="renewals")
     (tmp_path / "go").touch()
     assert ended(served, id)["final_output"] == "[secret refund_db.username]"
-    eventually(lambda: not exists(database, second), what="the login's end")
+    eventually(lambda: not exists(database, second), timeout_s=30, what="the login's end")
     told = served.log_text() + json.dumps(served.request("GET", f"/v1/executions/{id}/history"))
     kept = b"".join(path.read_bytes() for path in served.data_dir.rglob("*") if path.is_file())
     assert "not as [secret refund_db.password]" in told
@@ -213,7 +213,7 @@ def test_after_kill_9_of_the_node_vault_ends_the_login_by_its_ttl(served, databa
     _, login = paying(served, database, tmp_path)
     assert exists(database, login)
     served.kill()
-    eventually(lambda: not exists(database, login), what="the login's end")
+    eventually(lambda: not exists(database, login), timeout_s=30, what="the login's end")
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a cluster: THAIYYAL_SOAK=1")
@@ -258,10 +258,10 @@ def test_a_worker_follows_links_tells_each_leader_of_its_wait_and_gives_back_at_
         (tmp_path / "batch").mkdir()
         _, login = paying(voter, database, tmp_path / "batch")
         (tmp_path / "batch/go").touch()
-        eventually(lambda: not exists(database, login), what="the end of a batch token's login")
+        eventually(lambda: not exists(database, login), timeout_s=30, what="the end of a batch token's login")
 
         link(voter, "refund_db", "vault:database/creds/refunds")
         _, login = paying(voter, database, tmp_path)
         assert exists(database, login)
         assert worker.stop() == 0
-        eventually(lambda: not exists(database, login), what="the login's end")
+        eventually(lambda: not exists(database, login), timeout_s=30, what="the login's end")

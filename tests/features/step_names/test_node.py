@@ -162,7 +162,7 @@ def test_no_name_is_refused_while_the_keys_are_replaced(served, tmp_path):
     assert served.request("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 1
     folder = served.data_dir / "step-keys"
     only_new = [f"{keys[0]['id']}.key"]
-    eventually(lambda: [path.name for path in folder.iterdir()] == only_new, what="one key")
+    eventually(lambda: [path.name for path in folder.iterdir()] == only_new, timeout_s=20, what="one key")
     assert (folder / only_new[0]).stat().st_mode & 0o777 == 0o600
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import asdict
@@ -23,6 +22,7 @@ from tests.decisions_rig import deciding
 from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of, written
 from tests.node_process import NodeProcess, node, run_cli
 from tests.terminal import Screen
+from tests.waiting import wait_for_process
 from thaiyyal import SyncClient, WaitsForAgreement
 from thaiyyal.client import ApiError
 
@@ -81,12 +81,13 @@ class Here:
         )
         try:
             for question, answer in turns:
-                deadline = time.monotonic() + 90
-                while (at := screen.text().find(question, seen)) < 0:
-                    assert time.monotonic() < deadline, f"{question!r} is not asked:\n{screen.text()}"
-                    assert process.poll() is None, screen.text()
-                    time.sleep(0.01)
-                seen = at + len(question)
+                wait_for_process(
+                    process,
+                    lambda text=question, start=seen: text in screen.text()[start:],
+                    log=screen.text,
+                    what=question,
+                )
+                seen = screen.text().index(question, seen) + len(question)
                 screen.type(f"{answer}\n")
             assert process.wait(90) == 0, screen.text()
         finally:

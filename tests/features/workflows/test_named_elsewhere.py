@@ -14,7 +14,7 @@ from node.coordinator.checking import check_payload
 from node.coordinator.compiler import language_compiler
 from node.features.compliance.processing import live_at
 from tests.decisions_rig import Deciding, ask, deciding
-from tests.scenario.level2.test_decisions import until
+from tests.waiting import until
 
 ORDER = "/v1/workflows/order"
 YEARLY = {"cron": "0 0 1 1 *"}

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any, Self
 
 from tests.packages.servers.certificates import certificates
 from tests.postgres import lasting_port
+from tests.waiting import wait_for_process
 
 READY_TIMEOUT_S = 240.0
 
@@ -51,11 +51,12 @@ class Broker:
     def start(self) -> None:
         log = self.folder / "log"
         self.process = self._spawn(self._command, log)
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        while self.says_when_ready not in (said := log.read_text(errors="replace")):
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                raise AssertionError(f"{type(self).__name__} does not start:\n{said[-5000:]}")
-            time.sleep(0.05)
+        wait_for_process(
+            self.process,
+            lambda: self.says_when_ready in log.read_text(errors="replace"),
+            log=lambda: log.read_text(errors="replace")[-5000:],
+            timeout_s=READY_TIMEOUT_S,
+        )
 
     def kill(self) -> None:
         _kill(self.process)

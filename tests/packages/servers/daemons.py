@@ -11,15 +11,15 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from tests.waiting import wait_for_process
+
 TOOLS = Path(__file__).parents[3] / "build" / "tools"
 DEBIAN = TOOLS / "debian"
-READY_TIMEOUT_S = 90.0
 ACCOUNT = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
 
 
@@ -46,13 +46,11 @@ def daemon(command: Sequence[Any], ports: Sequence[int], *, ready: bytes = b"", 
         log = Path(file.name)
         process = subprocess.Popen([*map(str, command)], stdout=file, stderr=file, process_group=0, **how)
         try:
-            deadline = time.monotonic() + READY_TIMEOUT_S
-            while not (ready in log.read_bytes() and all(map(_listens, ports))):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise AssertionError(
-                        f"{command[0]} does not start:\n{log.read_text(errors='replace')[-3000:]}"
-                    )
-                time.sleep(0.05)
+            wait_for_process(
+                process,
+                lambda: ready in log.read_bytes() and all(map(_listens, ports)),
+                log=lambda: log.read_text(errors="replace")[-3000:],
+            )
             yield
         finally:
             with suppress(ProcessLookupError):

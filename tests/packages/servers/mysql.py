@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from tests.packages.servers.certificates import certificates
 from tests.postgres import lasting_port
+from tests.waiting import wait_for_process
 
 MARIADB = shutil.which("mariadbd") or shutil.which("mariadbd", path="/usr/sbin")
-READY_TIMEOUT_S = 60.0
 
 
 class Mariadb:
@@ -66,12 +65,13 @@ class Mariadb:
             self._process = subprocess.Popen(
                 [MARIADB, *self._options, *options], stdout=output, stderr=output
             )
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        while "ready for connections" not in log.read_text():
-            if self._process.poll() is not None or time.monotonic() > deadline:
-                self.kill()
-                raise AssertionError(f"MariaDB does not start:\n{log.read_text()}")
-            time.sleep(0.02)
+        try:
+            wait_for_process(
+                self._process, lambda: "ready for connections" in log.read_text(), log=log.read_text
+            )
+        except AssertionError:
+            self.kill()
+            raise
 
     def kill(self) -> None:
         self._process.kill()

@@ -151,7 +151,7 @@ class Used:
             except WaitTimeout:
                 return self.client.dead_letters.list(workflow=self.name)[0]
 
-        found = eventually(look, timeout_s=WAIT_S, what=f"the end of {self.name}")
+        found = eventually(look, what=f"the end of {self.name}")
         assert isinstance(found, Execution), found
         return found
 
@@ -169,7 +169,7 @@ class Used:
 
     def outputs(self, count: int) -> list[Any]:
         """Of all its executions, oldest first, once there are so many."""
-        eventually(lambda: len(self.executions()) >= count, timeout_s=WAIT_S, what=f"{count} executions")
+        eventually(lambda: len(self.executions()) >= count, what=f"{count} executions")
         return [self._output(each) for each in self.executions()]
 
     def sql(self, statement: str, *values: Any, on: str = "database") -> list[tuple[Any, ...]]:

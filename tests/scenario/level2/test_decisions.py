@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from typing import Any
 
 import pytest
@@ -19,6 +19,7 @@ from node.values.references import manifest_of
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_running import edges, node
+from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import StepFailed, StepType
 from workflow.values import from_json
@@ -44,12 +45,6 @@ def asks(*, first: bool = True, **approval: Any) -> dict[str, Any]:
         steps.insert(0, node("first", "wait_signal", name="go"))
         ways.insert(0, "first>boss")
     return {"nodes": steps, "edges": edges(*ways)}
-
-
-async def until(condition: Callable[[], Any]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0)
 
 
 def waits(it: Level2, id: str) -> list[str]:

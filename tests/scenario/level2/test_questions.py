@@ -17,9 +17,10 @@ from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.decisions.approvals import approvals_for
 from node.features.decisions.render import approval_object
 from tests.level2_rig import Level2, level2, output, results
-from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, until, waits
+from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import LINK, NAME, NO, asks, waiting
+from tests.waiting import until
 from workflow import codec
 from workflow.values import from_json
 

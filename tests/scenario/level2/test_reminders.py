@@ -17,10 +17,11 @@ from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
 from node.features.asking.questions import Say
 from tests.level2_rig import Level2, level2, output
-from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, until, waits
+from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_questions import FINANCE, answer, listed, question
 from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import NAME, SUE, asks, waiting
+from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import StepFailed, StepType
 

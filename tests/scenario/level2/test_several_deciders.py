@@ -15,9 +15,10 @@ from node.errors import Conflict, Overloaded, RequestInvalid
 from node.features.links.questions import FindLinked
 from node.features.rules.state import PutGrant
 from tests.level2_rig import Level2, level2, output, results
-from tests.scenario.level2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, until, waits
+from tests.scenario.level2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.unit.coordinator.rig import settle
+from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import StepFailed, StepType
 

@@ -16,8 +16,9 @@ import pytest
 from cli.agreements import moment_text
 from cli.commands import load, names
 from tests.decisions_rig import Deciding, deciding, token
-from tests.scenario.level2.test_decisions import until, waits
+from tests.scenario.level2.test_decisions import waits
 from tests.unit.cli.conftest import Command, Result
+from tests.waiting import until
 from thaiyyal import ApiError, WaitsForAgreement
 
 RULES = """

@@ -16,6 +16,7 @@ from node.cluster.facts import FactsBook, NodeFacts
 from node.cluster.leader_watch import LeaderWatch
 from node.errors import Conflict, NotFound, NotLeader, OutcomeUnknown, RequestInvalid, Unavailable
 from tests.cluster_rig import MemoryCalls, Rig, View, member
+from tests.waiting import until
 
 # ---- who is meant
 
@@ -195,7 +196,7 @@ async def test_without_a_majority_a_voter_says_how_many_are_needed(three: Rig) -
     left = three.nodes[names[0]]
     for name in names[1:]:
         await three.nodes[name].stop()
-    await three.until(lambda: not left.leads)
+    await until(lambda: not left.leads)
     view = await left.control.view()
     assert (view.leader_id, view.voters, view.voters_live) == (None, 3, 1)
     assert f"{left.name} sees 1 of 3 voters, itself included, and 2 are needed" in view.next
@@ -213,7 +214,7 @@ async def test_without_a_leader_who_has_no_link_is_not_up_though_gossip_has_not_
     left, killed, strange = three.nodes.values()
     for node in (killed, strange):
         await node.stop()
-    await three.until(lambda: not left.leads)
+    await until(lambda: not left.leads)
     states = {killed.name: "alive", strange.name: "unknown"}
     monkeypatch.setattr(View, "state_of", lambda self, node_id: states[node_id])
     assert {m.id: m.status for m in await left.control.members()} == {
@@ -229,10 +230,10 @@ async def test_who_leaves_stays_when_its_drain_is_taken_back(three: Rig) -> None
     leaver = next(node for node in three.nodes.values() if node is not leader)
     three.tasks.counts[leaver.name] = 1  # so that it is not drained
     await leaver.control.leave()
-    await three.until(lambda: leaver.name not in three.voters())
+    await until(lambda: leaver.name not in three.voters())
     await leader.control.drain(leaver.name, on=False)
     three.tasks.counts.clear()
-    await three.until(lambda: leaver.name in three.voters())
+    await until(lambda: leaver.name in three.voters())
     assert not leaver.left
 
 
@@ -245,7 +246,7 @@ async def test_who_is_refused_as_removed_has_left_though_the_answer_was_lost_wit
     await leaver.control.leave()
     leaver.watch.set(None, leaver.watch.term + 1)
     three.links.refused.add((leader.name, leaver.name))
-    await three.until(lambda: leaver.left)
+    await until(lambda: leaver.left)
 
 
 # ---- facts

@@ -49,6 +49,7 @@ from raft import errors as log_errors
 from tests.forward_rig import Begun, WireCalls, Wires
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, raise_level
+from tests.waiting import until
 from workflow.messages import SegmentResult, Task
 
 TWO = chain(2)
@@ -150,12 +151,7 @@ class Rig:
         return self.begun.times(execution_id)
 
     async def until_joined(self, count: int) -> None:
-        await self.until(lambda: self.server.stats()["starts_joined_total"] >= count)
-
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(5):
-            while not condition():
-                await asyncio.sleep(0.001)
+        await until(lambda: self.server.stats()["starts_joined_total"] >= count)
 
 
 @contextlib.asynccontextmanager
@@ -262,9 +258,9 @@ async def test_a_node_that_leads_asks_nobody(tmp_path: Path) -> None:
 async def test_a_start_whose_link_breaks_is_joined_by_its_repetition(rig: Rig) -> None:
     rig.log.held = True
     starting = asyncio.create_task(rig.engine.start([rig.request()], wait_s=5))
-    await rig.until(lambda: rig.server.stats()["starts_total"])
+    await until(lambda: rig.server.stats()["starts_total"])
     rig.wires.break_link("o", "l")
-    await rig.until(lambda: rig.server.stats()["starts_joined_total"])
+    await until(lambda: rig.server.stats()["starts_joined_total"])
     rig.log.held = False
     rig.log.commit()
     view = view_of(await starting)
@@ -278,7 +274,7 @@ async def test_a_link_that_breaks_again_and_again_starts_once(rig: Rig) -> None:
     starting = asyncio.create_task(rig.engine.start([rig.request()], wait_s=5))
     for round in range(5):
         await rig.until_joined(round)
-        await rig.until(lambda: rig.wires.pending)
+        await until(lambda: rig.wires.pending)
         rig.wires.break_link("o", "l")
     rig.log.held = False
     rig.log.commit()
@@ -289,7 +285,7 @@ async def test_a_request_that_a_broken_link_delivers_late_starts_nothing_again(r
     """The execution has ended and left the state by the time that its first request arrives."""
     rig.wires.holding = True
     starting = asyncio.create_task(rig.engine.start([rig.request()], wait_s=5))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     rig.wires.holding = False
     rig.wires.break_link("o", "l")
     view = view_of(await starting)
@@ -306,7 +302,7 @@ async def test_a_late_request_joins_the_refusal_of_its_repetition(tmp_path: Path
         hold = view_of(await rig.engine.start([rig.request("hold")]))
         rig.wires.holding = True
         starting = asyncio.create_task(rig.engine.start([rig.request()]))
-        await rig.until(lambda: rig.wires.held)
+        await until(lambda: rig.wires.held)
         rig.wires.holding = False
         rig.wires.break_link("o", "l")
         [answer] = await starting
@@ -324,12 +320,12 @@ async def test_a_client_that_leaves_takes_nothing_back(rig: Rig) -> None:
     rig.log.held = True
     request = rig.request()
     starting = asyncio.create_task(rig.engine.start([request], wait_s=5))
-    await rig.until(lambda: rig.server.stats()["starts_total"])
+    await until(lambda: rig.server.stats()["starts_total"])
     starting.cancel()
     await asyncio.wait({starting})
     rig.log.held = False
     rig.log.commit()
-    await rig.until(lambda: rig.times_begun(request.execution_id))
+    await until(lambda: rig.times_begun(request.execution_id))
     assert (await rig.engine.get(request.execution_id, wait_s=5)).status == "completed"
     assert rig.leader.coordinator.stats()["waiting_clients"] == 0
 
@@ -342,7 +338,7 @@ async def test_an_ended_execution_is_found_by_the_next_leader_and_not_run_again(
     request = rig.request()
     rig.wires.holding = True  # of the answer: the start itself is carried out below
     starting = asyncio.create_task(rig.engine.start([request], wait_s=5))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
     await rig.leader.coordinator.flush()
     await rig.restart()
@@ -354,7 +350,7 @@ async def test_an_ended_execution_is_found_by_the_next_leader_and_not_run_again(
 async def test_a_start_that_never_reached_the_log_is_started_by_the_next_leader(rig: Rig) -> None:
     rig.wires.holding = True
     starting = asyncio.create_task(rig.engine.start([rig.request()], wait_s=5))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     rig.wires.held.clear()
     rig.wires.holding = False
     await rig.restart()
@@ -367,7 +363,7 @@ async def test_a_request_of_a_term_that_is_over_starts_nothing(rig: Rig) -> None
     """Read late by a leader that was deposed and elected again: the start has run elsewhere since."""
     rig.wires.holding = True
     starting = asyncio.create_task(rig.engine.start([rig.request()]))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     rig.leader_watch.set("l", rig.log.term + 2)
     [late] = rig.wires.deliver_held()
     with pytest.raises(NotLeader):
@@ -421,9 +417,9 @@ async def test_a_turns_starts_are_not_proposed_when_the_term_ends_within_it(rig:
 
 async def test_the_wait_goes_on_at_the_next_leader(rig: Rig) -> None:
     starting = asyncio.create_task(rig.engine.start([rig.request("hold")], wait_s=5))
-    await rig.until(lambda: rig.leader.workers.running)
+    await until(lambda: rig.leader.workers.running)
     await rig.restart()
-    await rig.until(lambda: rig.leader.workers.running)
+    await until(lambda: rig.leader.workers.running)
     [frame] = rig.leader.workers.running.values()
     rig.leader.workers.finish(frame.task, done(HOLD, 0))
     view = view_of(await starting)
@@ -435,7 +431,7 @@ async def test_the_waits_time_runs_on_across_leaders(rig: Rig) -> None:
     loop = asyncio.get_running_loop()
     begun_at = loop.time()
     starting = asyncio.create_task(rig.engine.start([rig.request("hold")], wait_s=0.4))
-    await rig.until(lambda: rig.leader.workers.running)
+    await until(lambda: rig.leader.workers.running)
     await rig.restart()
     view = view_of(await starting)
     assert view.status in ("queued", "running")
@@ -445,7 +441,7 @@ async def test_the_waits_time_runs_on_across_leaders(rig: Rig) -> None:
 async def test_a_leader_that_is_cut_off_from_the_others_is_not_waited_for(rig: Rig) -> None:
     """It answers and never learns of the end; the node hears of the next leader."""
     reading = asyncio.create_task(rig.engine.start([rig.request("hold")], wait_s=60))
-    await rig.until(lambda: rig.leader.workers.running)
+    await until(lambda: rig.leader.workers.running)
     old = rig.leader
     rig.wires.nodes["m"] = rig.wires.nodes["l"]  # as if the next leader were another node
     rig.leader_watch.set("m", rig.log.term + 1)
@@ -453,7 +449,7 @@ async def test_a_leader_that_is_cut_off_from_the_others_is_not_waited_for(rig: R
         rig.wires.node("m"), old.coordinator, rig.leader_watch, node_id="m", questions=questions()
     )
     rig.watch.set("m", rig.log.term + 1)
-    await rig.until(lambda: server.stats()["starts_total"])
+    await until(lambda: server.stats()["starts_total"])
     [frame] = old.workers.running.values()
     old.workers.finish(frame.task, done(HOLD, 0))
     assert view_of(await reading).status == "completed"
@@ -478,7 +474,7 @@ async def test_a_start_that_was_sent_and_finds_no_leader_again_is_of_unknown_out
     rig.engine = rig.make_engine(FAST)
     rig.log.held = True
     starting = asyncio.create_task(rig.engine.start([rig.request()]))
-    await rig.until(lambda: rig.server.stats()["starts_total"])
+    await until(lambda: rig.server.stats()["starts_total"])
     rig.wires.break_link("o", "l", stays_cut=True)
     [answer] = await starting
     assert isinstance(answer, OutcomeUnknown)
@@ -497,7 +493,7 @@ async def test_a_start_waits_for_an_election(rig: Rig) -> None:
 async def test_too_many_requests_of_one_node_are_refused(rig: Rig) -> None:
     engine = rig.make_engine(ForwardSettings(under_way_max=1))
     waiting = asyncio.create_task(engine.start([rig.request("hold")], wait_s=5))
-    await rig.until(lambda: rig.leader.workers.running)
+    await until(lambda: rig.leader.workers.running)
     with pytest.raises(Overloaded) as refused:
         await engine.start([rig.request()])
     assert refused.value.limit == "under_way_max"
@@ -512,7 +508,7 @@ async def twice(rig: Rig, command: Callable[[], Awaitable[Any]]) -> Any:
     """Carry a command out so that its first answer is lost with the leader."""
     rig.wires.holding = True
     running = asyncio.ensure_future(command())
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
     await rig.restart()
     return await running
@@ -528,14 +524,14 @@ async def test_a_repeated_signal_counts_once(rig: Rig) -> None:
 async def test_a_signal_that_may_have_ended_its_execution_is_of_unknown_outcome(rig: Rig) -> None:
     rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
-    await rig.until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
+    await until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
     with pytest.raises(OutcomeUnknown, match="may have taken"):
         await twice_after_end(rig, asking.id)
 
 
 async def test_a_signal_that_has_ended_its_execution_is_known_by_its_history(rig: Rig) -> None:
     asking = view_of(await rig.engine.start([rig.request("ask")]))
-    await rig.until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
+    await until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
     await raise_level(rig.leader.coordinator, 2)
     view = await twice_after_end(rig, asking.id)
     assert (view.status, view.signal) == ("completed", SignalView(True, []))
@@ -546,7 +542,7 @@ async def test_a_signal_that_has_ended_its_execution_is_known_by_its_history(rig
 async def twice_after_end(rig: Rig, execution_id: str) -> ExecutionView:
     rig.wires.holding = True
     running = asyncio.ensure_future(rig.engine.ask(Signal(execution_id, "go", b"\xc0")))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
     await rig.leader.coordinator.get(execution_id, wait_s=5)
     await rig.restart()
@@ -564,7 +560,7 @@ async def test_a_repeated_cancel_finds_what_it_has_done(rig: Rig) -> None:
 async def test_why_is_asked_of_the_leader_and_without_one_says_so(rig: Rig) -> None:
     rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
-    await rig.until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
+    await until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
     why = await rig.engine.ask(ExplainExecution(asking.id))
     assert [reason.code for reason in why.reasons] == ["signal"]
     assert why == msgspec.structs.replace(await rig.leader.coordinator.why(asking.id), reasons=why.reasons)
@@ -624,7 +620,7 @@ async def test_a_repeated_retry_skip_and_fork_are_carried_out_once(rig: Rig) -> 
     types = [event.type for event in await rig.engine.ask(GetHistory(bad.id))]
     assert types.count("execution_retried") == 1
     asking = view_of(await rig.engine.start([rig.request("ask")]))
-    await rig.until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
+    await until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
     view = await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Skip("s0", value=b"\x05"))))
     assert (view.status, view.node_results) == ("completed", {"s0": b"\x05"})
     forked = await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Fork("f" * 26, "s0"))))
@@ -646,7 +642,7 @@ async def test_a_delete_that_a_broken_link_delivers_late_deletes_nothing_new(rig
     await rig.engine.ask(RegisterWorkflow(workflow_id="w", payload=b"two"))
     rig.wires.holding = True
     deleting = asyncio.create_task(rig.engine.ask(DeleteWorkflow("w")))
-    await rig.until(lambda: rig.wires.held)
+    await until(lambda: rig.wires.held)
     rig.wires.holding = False
     rig.wires.break_link("o", "l")
     await deleting
@@ -668,7 +664,7 @@ async def test_a_stream_of_events_goes_on_at_the_next_leader(rig: Rig) -> None:
             seen.append(event.seq)
 
     following = asyncio.create_task(follow())
-    await rig.until(lambda: len(seen) >= 2)
+    await until(lambda: len(seen) >= 2)
     await rig.restart()
     await rig.engine.ask(Signal(asking.id, "go", b"\xc0"))
     await following

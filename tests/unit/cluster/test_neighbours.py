@@ -12,7 +12,8 @@ from node.cluster.neighbours import Neighbours
 from node.links import LinkClass
 from node.links.gossip_streams import MeshStreams
 from node.links.mesh import Mesh
-from tests.unit.links.rig import CLUSTER, mesh, until
+from tests.unit.links.rig import CLUSTER, mesh
+from tests.waiting import until
 
 
 @asynccontextmanager

@@ -18,6 +18,7 @@ from node.identity import keeper
 from node.identity.authority import Authority, make_key_and_csr
 from node.identity.identity import Identity, found_cluster, load_ca_key, store_ca_key, store_identity
 from node.identity.keeper import IdentityKeeper
+from tests.waiting import until
 
 Handler = Callable[[str, bytes], Awaitable[bytes]]
 VOTERS = frozenset({"aaaa", "bbbb"})
@@ -92,9 +93,7 @@ async def test_a_full_disk_does_not_end_a_voter_and_the_key_comes_when_there_is_
     assert not running.done()
     assert not second.has_key
     monkeypatch.setattr(keeper, "store_ca_key", store_ca_key)
-    async with asyncio.timeout(10):
-        while not second.has_key:
-            await asyncio.sleep(0)
+    await until(lambda: second.has_key, every_s=0)
     running.cancel()
     assert load_ca_key(tmp_path / "bbbb") == load_ca_key(tmp_path / "aaaa")
 

@@ -11,6 +11,7 @@ import pytest
 from node.errors import Conflict
 from node.sites import Site
 from tests.cluster_rig import AUTOPILOT, Rig
+from tests.waiting import DEADLINE_S, until
 
 SITES = {
     "us1": Site("us", home="eu"),
@@ -26,14 +27,14 @@ async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_lea
     rig.sites = SITES
     try:
         founder = await rig.found("us1")
-        await rig.until(lambda: founder.coordinator.cluster_level() == rig.feature_level)
+        await until(lambda: founder.coordinator.cluster_level() == rig.feature_level)
         for name in ("us2", "ap1", "eu1", "eu2"):
             await rig.join(name, slots=0 if SITES[name].is_witness else 2)
         await rig.until_voters(*SITES)
-        await rig.until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
-        await rig.until(lambda: founder.coordinator.state.regions.home.region == "eu")
+        await until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
+        await until(lambda: founder.coordinator.state.regions.home.region == "eu")
         asked = rig.nodes["us2"].control
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while not (outlook := await asked.regions()) or not outlook.survives:
                 await asyncio.sleep(0.01)
         assert (outlook.home, outlook.home_reason, outlook.missing) == ("eu", "named by --home", [])
@@ -49,7 +50,7 @@ async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_lea
         assert "ap1" not in leader.control._lens.heirs(leader.control.steering.look_again())
         elected = witness.status().elections_won_total
         await leader.raft.transfer_leadership("ap1")
-        await rig.until(lambda: witness.status().elections_won_total > elected and not witness.is_leader)
+        await until(lambda: witness.status().elections_won_total > elected and not witness.is_leader)
         assert (await rig.leader()).name != "ap1"
     finally:
         await rig.close()

@@ -13,6 +13,7 @@ from node.cluster.autopilot import decide
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Overloaded, StorageFull
 from tests.cluster_rig import AUTOPILOT, Rig
+from tests.waiting import until
 
 START = StartRequest(
     execution_id="0" * 26, workflow=b'{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}'
@@ -39,24 +40,24 @@ async def test_a_leader_with_a_full_disk_gives_way_to_a_voter_with_room(three: R
     while not await is_known():
         await asyncio.sleep(0.02)
     leader.coordinator.has_no_room = "disk is full"
-    await three.until(lambda: heir.raft.is_leader)
+    await until(lambda: heir.raft.is_leader)
 
 
 async def test_a_start_at_a_full_leader_is_to_come_back_when_a_voter_with_room_leads(three: Rig) -> None:
     full = await three.leader()
-    await three.until(lambda: full.control.steering.relief_s() is not None)
+    await until(lambda: full.control.steering.relief_s() is not None)
     full.coordinator.has_no_room = "disk is full"
     (refusal,) = await full.coordinator.start([START])
     assert isinstance(refusal, Overloaded)
     assert refusal.limit == "leader_disk"
     assert 0 < refusal.retry_after_s < 1, "times here are a hundredth of the real ones"
-    await three.until(lambda: not full.raft.is_leader)
+    await until(lambda: not full.raft.is_leader)
     heir = await three.leader()
     (answer,) = await heir.coordinator.start([START])
     assert isinstance(answer, ExecutionView)
 
     await heir.raft.transfer_leadership(full.name)  # leadership does not go to and fro
-    await three.until(lambda: full.leads)
+    await until(lambda: full.leads)
     (refusal,) = await full.coordinator.start([START])
     assert isinstance(refusal, StorageFull)
 
@@ -74,7 +75,7 @@ async def test_a_leader_with_a_wish_for_five_says_what_is_missing(tmp_path: Path
         node = await rig.found("n1")
         view = await node.control.view()
         assert view.voters_wanted == 5
-        await rig.until(lambda: "4 more nodes" in node.control.steering.last_decision.next)
+        await until(lambda: "4 more nodes" in node.control.steering.last_decision.next)
     finally:
         await rig.close()
 
@@ -84,7 +85,7 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
 ) -> None:
     leader = await three.leader()
     steering = leader.control.steering
-    await three.until(lambda: leader.raft.rests and not steering.last_decision.next)
+    await until(lambda: leader.raft.rests and not steering.last_decision.next)
     beats, looks = [], []
 
     async def counted_beat(*within_s, **unless):
@@ -97,13 +98,13 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
 
     monkeypatch.setattr("node.cluster.steering.until_beat", counted_beat)
     monkeypatch.setattr("node.cluster.steering.decide", counted_look)
-    await three.until(lambda: sum(beats) >= 3 * 20)
+    await until(lambda: sum(beats) >= 3 * 20)
     assert len(looks) >= 2
     assert sum(looks) <= 10
 
     gone = next(name for name in three.nodes if name != leader.name)
     await three.nodes[gone].stop()
-    await three.until(lambda: gone in steering.last_decision.next)
+    await until(lambda: gone in steering.last_decision.next)
 
 
 async def test_a_leader_at_rest_whose_disk_is_full_gives_way_without_waiting_for_a_look(
@@ -111,7 +112,7 @@ async def test_a_leader_at_rest_whose_disk_is_full_gives_way_without_waiting_for
 ) -> None:
     monkeypatch.setattr("node.cluster.steering.RESTING_LOOKS", 10**6)
     leader = await three.leader()
-    await three.until(lambda: leader.raft.rests and not leader.control.steering.last_decision.next)
+    await until(lambda: leader.raft.rests and not leader.control.steering.last_decision.next)
     await asyncio.sleep(3 * AUTOPILOT.interval_s)
     leader.coordinator.has_no_room = "disk is full"
-    await three.until(lambda: not leader.raft.is_leader)
+    await until(lambda: not leader.raft.is_leader)

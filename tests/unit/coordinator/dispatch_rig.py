@@ -36,6 +36,7 @@ from raft.errors import Overloaded as LogOverloaded
 from tests.sim.coordinator.virtual import run
 from tests.unit.coordinator.plans import stopped
 from tests.unit.coordinator.rig import Plans, echo
+from tests.waiting import until
 from workflow.messages import ControlPlan, SegmentResult, Task
 
 encode = msgspec.msgpack.Encoder().encode
@@ -468,11 +469,8 @@ class Cluster:
         return bool(self.leader) and execution_id not in self.coordinator.replica.state.executions
 
     async def until(self, condition: Callable[[], Any], within_s: float = 30.0) -> None:
-        """In virtual time."""
-        end = asyncio.get_running_loop().time() + within_s
-        while not condition():
-            assert asyncio.get_running_loop().time() < end, "did not happen in time"
-            await asyncio.sleep(0.005)
+        """Assert that the condition holds within a liveness bound, in virtual time."""
+        await until(condition, every_s=0.005, timeout_s=within_s)
 
     def where(self, key_part: str) -> list[str]:
         """Nodes whose pools have an attempt of this execution."""

@@ -42,6 +42,7 @@ from node.features.queues.questions import ForceBreaker, ListBreakers
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
+from tests.waiting import until
 from workflow.messages import BREAKPOINT, SegmentResult, StepError, Wait
 
 RULES = BreakerRules(
@@ -95,12 +96,6 @@ class Sink:
 async def settle():
     for _ in range(100):
         await asyncio.sleep(0)
-
-
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 def service(tmp_path, sink, **more):

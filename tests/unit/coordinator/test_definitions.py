@@ -8,6 +8,7 @@ from node.coordinator.run.commands import DropDefinitions
 from node.coordinator.settings import Settings
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import running, settle
+from tests.waiting import until
 
 ONE, TWO = chain(1), chain(2)
 
@@ -46,9 +47,7 @@ async def test_idle_definitions_go_at_once_when_many_come_also_in_a_process_that
     async with running(tmp_path, plans, settings=Settings(definitions_idle_max=4), serve=True) as rig:
         for plan in plans:
             await rig.run(plan)
-        async with asyncio.timeout(5):
-            while len(rig.engine.replica.state.definitions) > 4:
-                await asyncio.sleep(0.05)
+        await until(lambda: len(rig.engine.replica.state.definitions) <= 4, every_s=0.05)
 
 
 async def test_idle_definitions_are_dropped_once_while_the_log_is_slow(tmp_path):

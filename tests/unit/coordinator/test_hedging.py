@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,7 @@ from node.coordinator.settings import Settings
 from node.worker.messages import Lost
 from tests.unit.coordinator.plans import chain, done, failed, retrying
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running
+from tests.waiting import until
 from workflow.messages import ControlPlan, SegmentResult, StepPolicy, Task
 
 HEDGED = chain(1, level=2, policy=StepPolicy(hedge=True))
@@ -29,23 +30,18 @@ class Two:
         self.other = other
         self.plan = plan
 
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(20):
-            while not condition():
-                await asyncio.sleep(0.001)
-
     async def stuck(self) -> tuple[asyncio.Task[object], Task]:
         """Start one that the first worker keeps."""
         self.first.behave = lambda task: None
         before = len(self.first.seen)
         run = asyncio.ensure_future(self.rig.run())
-        await self.until(lambda: len(self.first.seen) > before)
+        await until(lambda: len(self.first.seen) > before)
         return run, self.first.seen[-1]
 
     async def hedged(self) -> tuple[asyncio.Task[object], Task]:
         """One that both have."""
         run, task = await self.stuck()
-        await self.until(lambda: self.other.running)
+        await until(lambda: self.other.running)
         assert self.other.seen[-1] == task
         return run, task
 
@@ -83,7 +79,7 @@ async def test_the_first_result_counts_and_the_slower_worker_is_told_to_stop(tmp
         assert m.rig.engine.stats()["hedges_total"] >= 1
         dropped = m.dropped
         m.first.finish(task, done(m.plan, 0, b"\x08"))
-        await m.until(lambda: m.dropped > dropped)
+        await until(lambda: m.dropped > dropped)
         assert (await m.rig.engine.get(task.execution_id)).node_results == {"s0": b"\x07"}
         assert m.rig.engine.leader.scheduler.running == 0
 
@@ -103,7 +99,7 @@ async def test_nobody_is_told_to_stop_before_the_result_is_committed(tmp_path):
         run, task = await m.hedged()
         m.rig.log.held = True
         m.other.finish(task, m.result())
-        await m.until(lambda: m.rig.log._queue)
+        await until(lambda: m.rig.log._queue)
         assert m.first.cancelled == []
         m.rig.log.held = False
         m.rig.log.commit()
@@ -119,7 +115,7 @@ async def test_when_one_of_the_two_fails_the_other_one_decides(tmp_path, end):
     async with two(tmp_path, plan) as m:
         run, task = await m.hedged()
         m.other.finish(task, end)
-        await m.until(lambda: not m.rig.engine.leader.scheduler.has("w2", (task.execution_id, 0, (), 1)))
+        await until(lambda: not m.rig.engine.leader.scheduler.has("w2", (task.execution_id, 0, (), 1)))
         m.first.finish(task, m.result())
         view = await run
         assert view.status == "completed"
@@ -171,7 +167,7 @@ async def test_no_more_than_the_share_has_a_second_worker(tmp_path):
         leader = m.rig.engine.leader
         leader.hedging._saved = 1.0
         runs = [await m.stuck() for _ in range(5)]
-        await m.until(lambda: m.other.seen)
+        await until(lambda: m.other.seen)
         assert leader.hedging._saved < 1.0
         for run, task in runs:
             m.first.finish(task, m.result())

@@ -32,6 +32,7 @@ from raft.errors import MembershipRefused
 from raft.transport import MemoryNetwork
 from tests.unit.coordinator.plans import Machine, chain, done, image, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, Rig, running
+from tests.waiting import DEADLINE_S, until
 
 PLAN = chain(1)
 WAIT = chain(1, effect="wait")
@@ -572,12 +573,6 @@ async def give_snapshot(rig: Rig, engine: Coordinator) -> None:
     await asyncio.sleep(0)
 
 
-async def wait_until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.001)
-
-
 async def test_a_new_voter_becomes_whole_from_the_leader_over_streams(tmp_path, monkeypatch):
     copy_in = AuditStore.copy_in
 
@@ -600,7 +595,7 @@ async def test_a_new_voter_becomes_whole_from_the_leader_over_streams(tmp_path, 
             assert engine.history_complete
             await give_snapshot(rig, engine)
             assert not engine.history_complete
-            await wait_until(lambda: engine.history_complete)
+            await until(lambda: engine.history_complete)
             for view in ended:
                 assert await engine.get(view.id, stale=True) == view
             assert len((await engine.list()).items) == 3
@@ -701,12 +696,12 @@ async def test_a_follower_reads_stale_streams_events_flushes_and_looks_for_the_s
         engine._log = rig.log  # type: ignore[assignment]  # barriers pass
         events = asyncio.create_task(follow_events())
         patient = asyncio.create_task(engine.get(waiting.id, wait_s=30, stale=True))
-        await wait_until(lambda: "step_waiting" in seen)
+        await until(lambda: "step_waiting" in seen)
         engine._look_at([waiting.id])
         assert engine._suspects == set(), "only who leads rescues"
         await rig.engine.cancel(waiting.id)
         follow(rig, engine)
-        await wait_until(events.done)
+        await until(events.done)
         assert seen[-1] == "execution_cancelled"
         assert (await patient).status == "cancelled"
         await engine.flush()
@@ -736,15 +731,15 @@ async def test_readers_that_hold_a_piece_of_a_replaced_state_look_again(tmp_path
 
             events = [asyncio.create_task(follow_events(id)) for id in seen]
             patient = [asyncio.create_task(engine.get(id, wait_s=30, stale=True)) for id in seen]
-            await wait_until(lambda: all(seen.values()) and engine._waiting_clients == 2)
+            await until(lambda: all(seen.values()) and engine._waiting_clients == 2)
             await rig.engine.cancel(first.id)
             await give_snapshot(rig, engine)  # its end is not in the log that the follower sees
             assert [(await one).status for one in patient] == ["cancelled", "waiting"]
-            await wait_until(events[0].done)
+            await until(events[0].done)
             assert not events[1].done()
             await rig.engine.cancel(second.id)
             follow(rig, engine)
-            await wait_until(events[1].done)
+            await until(events[1].done)
             for id, seqs in seen.items():
                 assert seqs == [e.seq for e in await rig.engine.history(id)], "no gap, nothing twice"
 
@@ -836,32 +831,32 @@ async def test_a_learner_fed_by_a_snapshot_and_killed_twice_becomes_whole_and_ca
         rig = Rig(a.engine, MemoryLog(), FakeWorkers(a.engine, behave))
         before = [await rig.run() for _ in range(6)]
         await a.engine.flush()  # returns at once while another flush is under way
-        await wait_until(lambda: a.engine.replica.durable_index() == a.engine.replica.applied_index)
+        await until(lambda: a.engine.replica.durable_index() == a.engine.replica.applied_index)
         await a.raft.snapshot()
         assert a.raft.status().first_index > 1, "a learner has to be given the snapshot"
         b.pages_max = 2
         await b.open({})
         await a.raft.add_learner("b", "")
-        await wait_until(lambda: b.pages == 2 and not b.engine.history_complete)
+        await until(lambda: b.pages == 2 and not b.engine.history_complete)
         between = [await rig.run() for _ in range(2)]
         await b.close()
         b.pages_max = 4
         await b.open({})
         assert not b.engine.history_complete
-        await wait_until(lambda: b.pages == 4)
+        await until(lambda: b.pages == 4)
         await b.close()
         b.pages_max = 1 << 30
         await b.open({})
-        await wait_until(lambda: b.engine.history_complete)
+        await until(lambda: b.engine.history_complete)
         assert b.pages <= 10, "it goes on, and does not begin again"
         after = [await rig.run() for _ in range(2)]
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while "b" not in a.raft.status().voters:
                 with contextlib.suppress(MembershipRefused):
                     await a.raft.promote("b")
                 await asyncio.sleep(0.01)
             await a.raft.transfer_leadership("b")
-        await wait_until(lambda: b.engine.is_leading)
+        await until(lambda: b.engine.is_leading)
         for view in before + between + after:
             assert await b.engine.get(view.id) == view
         assert len((await b.engine.list(limit=50)).items) == 10

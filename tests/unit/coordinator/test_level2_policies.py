@@ -9,6 +9,7 @@ from node.coordinator.state.state import Execution
 from node.worker.messages import TaskHeartbeat
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped, waits
 from tests.unit.coordinator.rig import running
+from tests.waiting import DEADLINE_S
 from workflow.messages import RetryPolicy, StepPolicy
 
 
@@ -40,7 +41,7 @@ async def test_an_execution_that_has_ended_is_not_kept_for_as_long_as_it_could_h
     async with running(tmp_path, {"plan": plan}) as rig:
         ids = {(await rig.run()).id for _ in range(5)}
         await rig.engine.flush()
-        async with asyncio.timeout(30):  # a store may still write the last one
+        async with asyncio.timeout(DEADLINE_S):  # a store may still write the last one
             while any(
                 type(x) is Execution and x.id in ids and not any(x is other for other in others)
                 for x in gc.get_objects()

@@ -21,6 +21,7 @@ from tests.cluster_rig import Rig
 from tests.unit.coordinator.plans import Machine, chain, failed, retrying
 from tests.unit.coordinator.rig import MemoryLog, raise_level, running, settle
 from tests.unit.coordinator.test_members import HASH, member, token
+from tests.waiting import until
 
 
 def up_at(id: str, level: int) -> c.MemberUp:
@@ -271,7 +272,7 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
         assert (view.feature_level, view.feature_level_max) == (1, 2)
         assert view.feature_level_held_by == ["w2"]
         await leader.control.remove("w2", force=True)
-        await rig.until(lambda: leader.coordinator.cluster_level() == 2)
+        await until(lambda: leader.coordinator.cluster_level() == 2)
         view = await leader.control.view()
         assert (view.feature_level, view.feature_level_max, view.feature_level_held_by) == (2, 2, [])
         assert leader.raft.status().role is Role.LEADER

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from node.features.rules.state import PutRules
 from node.worker.means import Means
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running, settle
+from tests.waiting import until
 from workflow.messages import ControlPlan, StepPolicy
 
 CONNECT = 'permit (principal, action == Action::"connect", resource == Host::"a.example:443");'
@@ -63,12 +63,6 @@ async def start(rig: Rig, plan: str = "python") -> str:
     await rig.engine.start([request])
     await settle()
     return request.execution_id
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.001)
 
 
 @pytest.mark.parametrize(("owner", "plan"), [("default", "python"), ("*", "task")])

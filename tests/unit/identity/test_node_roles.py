@@ -12,7 +12,8 @@ from node.links import Calls, LinkClass
 from node.worker import session
 from node.worker.session import TaskPort
 from raft import messages as raft
-from tests.unit.links.rig import End, mesh, until
+from tests.unit.links.rig import End, mesh
+from tests.waiting import until
 
 VOTERS_ONLY = {
     "link.raft",

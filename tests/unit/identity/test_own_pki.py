@@ -19,6 +19,7 @@ from node.identity.identity import found_cluster, load_identity
 from node.identity.keeper import IdentityKeeper
 from node.identity.own_pki import OwnPki, OwnPkiInvalid, follow_files, write_request
 from tests.unit.identity.certificates import handshake
+from tests.waiting import until
 
 
 class Pki:
@@ -120,16 +121,12 @@ async def test_new_files_count_while_the_node_runs_and_wrong_ones_do_not(
         renewed = pki.certify(tmp_path / "renewed", "n1")
         os.replace(renewed.cert, own.cert)  # the key is still the old one: refused, and the node goes on
         os.utime(own.cert, (1, 1))
-        async with asyncio.timeout(10):
-            while "security.own_pki_refused" not in [
-                record.__dict__.get("event") for record in caplog.records
-            ]:
-                await asyncio.sleep(0.01)
+        await until(
+            lambda: "security.own_pki_refused" in [record.__dict__.get("event") for record in caplog.records]
+        )
         assert keeper.identity == before
         os.replace(renewed.key, own.key)
-        async with asyncio.timeout(10):
-            while keeper.identity == before:
-                await asyncio.sleep(0.01)
+        await until(lambda: keeper.identity != before)
         assert load_identity(tmp_path / "n1") == keeper.identity
         assert keeper.client_tls is not None
         assert isinstance(keeper.client_tls, ssl.SSLContext)

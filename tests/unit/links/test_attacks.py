@@ -12,7 +12,8 @@ import pytest
 
 from node.identity.contexts import joining_context
 from node.links import LinkClass
-from tests.unit.links.rig import End, ends, mesh, quick, until
+from tests.unit.links.rig import End, ends, mesh, quick
+from tests.waiting import until
 
 TASK = LinkClass.TASK
 ANYBODY = joining_context(None)  # TLS 1.3, no certificate, trusts whoever answers

@@ -10,7 +10,8 @@ import pytest
 import uvloop
 
 from node.links import LinkClass
-from tests.unit.links.rig import ends, quick, until
+from tests.unit.links.rig import ends, quick
+from tests.waiting import until
 
 TASK = LinkClass.TASK
 

@@ -22,7 +22,8 @@ from node.errors import (
 from node.failure import Failure, error_of, failure_of
 from node.links import Calls, LinkClass, LinkSettings
 from node.links.call_messages import Answer, Chunk, encode
-from tests.unit.links.rig import mesh, quick, until
+from tests.unit.links.rig import mesh, quick
+from tests.waiting import until
 
 
 class Pair:
@@ -237,7 +238,7 @@ async def test_a_call_without_an_answer_in_time_is_unknown_and_its_handler_is_ca
         with pytest.raises(OutcomeUnknown, match=r"did not answer hang within 0.05 s"):
             await pair.a.call("b", "hang", b"", timeout_s=0.05)
         await asyncio.wait_for(hanging.cancelled.wait(), 5)
-        await until(lambda: pair.b.stats().served_now == 0)
+        await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)
 
 
 async def test_cancelling_a_call_cancels_its_handler() -> None:
@@ -276,7 +277,7 @@ async def test_calls_over_the_bound_are_overloaded() -> None:
         for each in calling:
             each.cancel()
         await asyncio.wait(calling)
-        await until(lambda: pair.b.stats().served_now == 0)
+        await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)
 
 
 async def test_garbage_and_late_answers_are_counted_and_hurt_nobody() -> None:
@@ -324,7 +325,7 @@ async def test_a_stream_sends_no_more_than_a_window_ahead_of_its_reader() -> Non
             await anext(chunks)
         await until(lambda: len(sent) == 25)
         await chunks.aclose()
-        await until(lambda: pair.b.stats().served_now == 0)
+        await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)
 
 
 async def test_an_error_in_the_middle_of_a_stream_comes_after_the_chunks_before_it() -> None:
@@ -423,7 +424,7 @@ async def test_a_stream_that_ignores_its_window_is_cut_off() -> None:
         with pytest.raises(Unavailable, match="sent more of one than it was allowed to"):
             async for _ in chunks:
                 pass
-        await until(lambda: pair.b.stats().served_now == 0)
+        await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)
 
 
 async def test_chunks_over_the_bound_end_the_stream_with_an_error() -> None:

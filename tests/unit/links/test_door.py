@@ -10,7 +10,8 @@ import pytest
 from node.errors import Unavailable
 from node.links import Calls, LinkClass
 from node.links.door import Door
-from tests.unit.links.rig import ends, mesh, until
+from tests.unit.links.rig import ends, mesh
+from tests.waiting import until
 
 RAFT, TASK, API = LinkClass.RAFT, LinkClass.TASK, LinkClass.API
 

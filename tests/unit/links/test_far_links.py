@@ -11,7 +11,8 @@ import pytest
 from node.links import LinkClass, MeshTransport
 from node.links.liveness import Liveness, Verdict
 from raft.messages import BYTES_COME
-from tests.unit.links.rig import mesh, quick, until
+from tests.unit.links.rig import mesh, quick
+from tests.waiting import until
 
 FRAME = bytes(range(256)) * 400
 

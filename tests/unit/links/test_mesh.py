@@ -21,7 +21,8 @@ from node.links import LinkClass, Mesh, wire
 from node.links.hello import Hello, decode_refusal
 from node.links.link import DialledSocket
 from node.links.settings import LinkSettings
-from tests.unit.links.rig import CLUSTER, End, contexts, ends, mesh, quick, until
+from tests.unit.links.rig import CLUSTER, End, contexts, ends, mesh, quick
+from tests.waiting import until
 
 TASK = LinkClass.TASK
 
@@ -160,7 +161,7 @@ async def test_links_are_neither_dialled_nor_accepted_before_their_frames_are_ta
         await until(lambda: a.mesh.stats().dials_failed)
         assert raft_a.status("b").last_error == f"node b at {b.address} serves no raft links (now)"
         End(b.mesh, LinkClass.RAFT)
-        await until(lambda: raft_a.heard == [("up", "b")])
+        await until(lambda: raft_a.heard == [("up", "b")], timeout_s=5)
         with pytest.raises(RuntimeError):
             a.mesh.handle(TASK, on_frames=lambda peer, frames: None)
 
@@ -313,7 +314,7 @@ async def test_a_peer_that_does_not_answer_is_taken_for_gone() -> None:
         deaf = b.mesh._pairs["a", TASK].link
         deaf._take = lambda message: None  # type: ignore[method-assign]
         deaf.tick = lambda now: None  # type: ignore[method-assign]
-        await until(lambda: len(a.heard) >= 2)
+        await until(lambda: len(a.heard) >= 2, timeout_s=5)
         assert a.heard[1][:2] == ("down", "b")
         assert a.heard[1][2].startswith("no answer for 0.")
 
@@ -561,7 +562,7 @@ async def test_links_are_renewed_without_a_moment_without_one_and_what_is_untrus
         await until(lambda: a.mesh.is_up("b", a.cls) and b.mesh.is_up("a", b.cls))
         first = a.mesh._pairs["b", a.cls].link
         a.mesh.renew_links(lambda certificate: True)
-        await until(lambda: a.mesh._pairs["b", a.cls].link is not first and len(a.heard) >= 3)
+        await until(lambda: a.mesh._pairs["b", a.cls].link is not first and len(a.heard) >= 3, timeout_s=5)
         assert a.heard[:3] == [("up", "b"), a.heard[1], ("up", "b")]
         assert b.received("a") == []
         assert a.mesh.send("b", a.cls, b"by the new one")

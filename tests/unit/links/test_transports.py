@@ -17,7 +17,8 @@ from gossip.stream import Streams
 from node.links import LinkClass, Mesh, MeshStreams, MeshTransport
 from node.links.gossip_streams import GOSSIP_PATH
 from raft.transport import Transport
-from tests.unit.links.rig import mesh, until
+from tests.unit.links.rig import mesh
+from tests.waiting import until
 
 
 class Heard:
@@ -108,7 +109,7 @@ async def test_a_closed_transport_delivers_nothing_more() -> None:
         b.transport.send("a", b"late")
         await until(lambda: a.mesh.links()[0].received_frames == 1)
         await b.mesh.close()
-        await until(lambda: not a.mesh.is_up("b", LinkClass.RAFT))
+        await until(lambda: not a.mesh.is_up("b", LinkClass.RAFT), timeout_s=5)
         assert (a.frames, a.lost) == ([], [])
 
 

@@ -27,6 +27,7 @@ from raft.journal import FileJournal, JournalSettings
 from raft.messages import Heartbeat, decode_known
 from raft.snapshots import FileSnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
+from tests.waiting import DEADLINE_S, until
 
 FAST = Settings(
     election_timeout_min_s=0.15, election_timeout_max_s=0.3, heartbeat_interval_s=0.03, read_timeout_s=1.0
@@ -77,7 +78,7 @@ class Group:
         return self.rafts[name]
 
     async def leader(self) -> Raft:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 for raft in self.rafts.values():
                     if raft.is_leader and raft.status().applied_index >= raft.status().commit_index > 1:
@@ -87,12 +88,6 @@ class Group:
     async def followers(self) -> list[Raft]:
         leader = await self.leader()
         return [raft for raft in self.rafts.values() if raft is not leader]
-
-    async def until(self, condition: object) -> None:
-        assert callable(condition)
-        async with asyncio.timeout(10):
-            while not condition():
-                await asyncio.sleep(0.005)
 
 
 @pytest.fixture
@@ -108,13 +103,13 @@ async def group(tmp_path: Path) -> AsyncIterator[Group]:
 async def test_a_command_reaches_every_state_machine(group: Group) -> None:
     leader = await group.leader()
     assert await leader.propose(b"x") == 1
-    await group.until(lambda: all(machine.commands == [b"x"] for machine in group.machines.values()))
+    await until(lambda: all(machine.commands == [b"x"] for machine in group.machines.values()))
 
 
 async def test_a_follower_names_the_leader(group: Group) -> None:
     leader = await group.leader()
     for follower in await group.followers():
-        await group.until(lambda follower=follower: follower.status().leader_id == leader.node_id)
+        await until(lambda follower=follower: follower.status().leader_id == leader.node_id)
         with pytest.raises(NotLeader) as refused:
             await follower.propose(b"x")
         assert refused.value.leader_id == leader.node_id
@@ -159,20 +154,18 @@ async def test_a_leader_that_is_cut_off_leaves_the_outcome_unknown_and_steps_dow
     assert not leader.is_leader
     with pytest.raises(Unavailable):
         await leader.read_barrier()
-    async with asyncio.timeout(5):
-        while not any(raft.is_leader for raft in group.rafts.values()):
-            await asyncio.sleep(0.01)
+    await until(lambda: any(raft.is_leader for raft in group.rafts.values()))
     new = next(raft for raft in group.rafts.values() if raft.is_leader)
     await new.propose(b"after")
     group.network.heal()
-    await group.until(lambda: all(m.commands == [b"before", b"after"] for m in group.machines.values()))
+    await until(lambda: all(m.commands == [b"before", b"after"] for m in group.machines.values()))
 
 
 async def test_leadership_moves_on_request(group: Group) -> None:
     leader = await group.leader()
     target = (await group.followers())[0]
     assert await leader.transfer_leadership(target.node_id) == target.node_id
-    await group.until(lambda: target.is_leader)
+    await until(lambda: target.is_leader)
     assert any(isinstance(e, RoleChanged) and e.role is Role.LEADER for e in group.events[target.node_id])
 
 
@@ -193,8 +186,8 @@ async def test_a_learner_joins_is_promoted_and_an_old_voter_leaves(group: Group)
         await leader.propose(b"%d" % number)
     await group.start("d", [])
     await leader.add_learner("d", "address of d")
-    await group.until(lambda: len(group.machines["d"].commands) == 10)
-    async with asyncio.timeout(5):
+    await until(lambda: len(group.machines["d"].commands) == 10)
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             try:
                 await leader.promote("d")
@@ -214,8 +207,8 @@ async def test_a_leader_asked_to_remove_itself_hands_over_and_names_its_successo
     with pytest.raises(NotLeader) as refused:
         await leader.remove(leader.node_id)
     successor = group.rafts[refused.value.leader_id or ""]
-    await group.until(lambda: successor.is_leader)
-    async with asyncio.timeout(5):
+    await until(lambda: successor.is_leader)
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             try:
                 await successor.remove(leader.node_id)
@@ -253,12 +246,12 @@ async def test_a_voter_that_is_started_from_an_older_copy_of_its_directory_stops
     await group.start(name, "abc")
     for _ in range(5):
         await leader.propose(b"after")
-    await group.until(lambda: group.machines[name].commands.count(b"after") == 5)
+    await until(lambda: group.machines[name].commands.count(b"after") == 5)
     await group.rafts[name].close()
     shutil.rmtree(tmp_path / name)
     shutil.copytree(tmp_path / "copy", tmp_path / name)
     old = await group.start(name, "abc")
-    await group.until(lambda: old.status().failure is not None)
+    await until(lambda: old.status().failure is not None)
     assert "older copy" in str(old.status().failure)
     assert await leader.propose(b"the others go on") == 7
 
@@ -267,7 +260,7 @@ async def test_garbage_from_a_peer_is_counted_and_harmless(group: Group) -> None
     leader = await group.leader()
     peer = (await group.followers())[0]
     group.network.carry(peer.node_id, leader.node_id, b"\xc1 garbage")
-    await group.until(lambda: leader.status().frames_refused_total == 1)
+    await until(lambda: leader.status().frames_refused_total == 1)
     assert await leader.propose(b"x") == 1
 
 
@@ -275,7 +268,7 @@ async def test_a_message_of_an_unknown_kind_is_counted_and_harmless(group: Group
     leader = await group.leader()
     peer = (await group.followers())[0]
     group.network.carry(peer.node_id, leader.node_id, b"\x91\x93\x63\x01\xa1x")  # [[99, 1, "x"]]
-    await group.until(lambda: leader.status().messages_unknown_total == 1)
+    await until(lambda: leader.status().messages_unknown_total == 1)
     assert leader.status().frames_refused_total == 0
     assert await leader.propose(b"x") == 1
 
@@ -341,7 +334,7 @@ async def test_a_full_disk_refuses_commands_keeps_reads_and_goes_on_when_there_i
     with pytest.raises(StorageFull):
         await raft.propose(bytes(1000))
     disk.capacity = 1 << 30
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             try:
                 assert await raft.propose(b"space is back") == done + 1

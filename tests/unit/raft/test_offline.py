@@ -15,6 +15,7 @@ from raft.log import encode_config
 from raft.offline import LogUnsuitable, OfflineLog, begin_from_state, mark_complete, mark_incomplete
 from raft.storage_api import KIND_CONFIG, Config, Entry
 from tests.unit.raft.test_driver_group import Group, Machine
+from tests.waiting import until
 
 
 async def stopped_group(directory: Path, commands: int) -> None:
@@ -24,15 +25,13 @@ async def stopped_group(directory: Path, commands: int) -> None:
     for number in range(commands):
         await (await group.leader()).propose(b"%d" % number)
     last = (await group.leader()).status().last_index
-    await group.until(lambda: all(raft.status().applied_index >= last for raft in group.rafts.values()))
+    await until(lambda: all(raft.status().applied_index >= last for raft in group.rafts.values()))
     for raft in group.rafts.values():
         await raft.close()
 
 
 async def leads(group: Group, name: str, commands: int) -> None:
-    async with asyncio.timeout(10):
-        while len(group.machines[name].commands) < commands or not group.rafts[name].is_leader:
-            await asyncio.sleep(0.005)
+    await until(lambda: len(group.machines[name].commands) >= commands and group.rafts[name].is_leader)
 
 
 async def test_one_voter_of_three_becomes_a_group_of_its_own_with_all_it_knows(tmp_path: Path) -> None:
@@ -60,7 +59,7 @@ async def test_entries_without_a_majority_are_kept(tmp_path: Path) -> None:
     group.network.isolate(leader.node_id)
     known = leader.status().last_index
     proposed = leader.propose_nowait(b"alone")  # appended in a later turn
-    await group.until(lambda: leader.status().synced_index == leader.status().last_index > known)
+    await until(lambda: leader.status().synced_index == leader.status().last_index > known)
     for raft in group.rafts.values():
         await raft.close()
     await asyncio.gather(proposed, return_exceptions=True)
@@ -173,7 +172,7 @@ async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets
     await group.start("learner", [])
     await first.add_learner("learner")
     assert await first.propose(b"more") == 4
-    await group.until(lambda: group.machines["learner"].commands == [b"x", b"y", b"z", b"more"])
+    await until(lambda: group.machines["learner"].commands == [b"x", b"y", b"z", b"more"])
     for raft in group.rafts.values():
         await raft.close()
 

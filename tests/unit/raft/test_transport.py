@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from raft.transport import TcpTransport
+from tests.waiting import until
 
 
 class End:
@@ -120,9 +121,7 @@ async def test_a_frame_over_the_bound_cuts_the_link(pair: tuple[End, End], size:
     hello = msgspec.msgpack.encode([1, "raft", "x"])
     writer.write(struct.pack(">I", len(hello)) + hello + struct.pack(">I", size) + bytes(min(size, 1 << 20)))
     if refused:
-        async with asyncio.timeout(5):
-            while not a.transport.frames_refused:
-                await asyncio.sleep(0.005)
+        await until(lambda: a.transport.frames_refused, timeout_s=5)
         assert a.frames.empty()
     else:
         assert (await a.hear())[0] == "x"

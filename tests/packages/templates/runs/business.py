@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.packages.templates.rig import WAIT_S
 from tests.packages.templates.runs import of
 from tests.waiting import eventually
 from thaiyyal.questions import question_id
@@ -136,7 +135,6 @@ def days_are_held_while_the_manager_thinks_and_come_back_with_a_no(used):
         lambda: any(
             (event.type, event.step) == ("step_completed", "remind") for event in used.client.history(waiting)
         ),
-        timeout_s=WAIT_S,
         what="a reminder",
     )
     for impossible in (april, march | {"last": "2027-03-01"}):
@@ -144,9 +142,7 @@ def days_are_held_while_the_manager_thinks_and_come_back_with_a_no(used):
     used.client.signal(waiting, "approval:decide", {"approved": False, "comment": "The fair."})
     assert used.end(waiting).final_output == {"status": "rejected", "days": 4}
     waiting = used.start(**april)
-    eventually(
-        lambda: used.client.signal(waiting, "approval:decide", YES), timeout_s=WAIT_S, what="the question"
-    )
+    eventually(lambda: used.client.signal(waiting, "approval:decide", YES), what="the question")
     assert used.end(waiting).final_output == {"status": "approved", "days": 3}
     assert used.sql("select status, decided_by from leave order by first_day") == [
         ("rejected", used.login),
@@ -182,15 +178,12 @@ def one_person_goes_from_all_systems_and_the_neighbour_stays(used):
     assert used.sql("select ticket, approved_by from deletions") == [("P-17", used.login)]
     used.sql("insert into customers values (8, 'A guest', '')")
     waiting = used.start(email=" ", ticket="P-18")
-    eventually(
-        lambda: used.client.signal(waiting, "approval:check", YES), timeout_s=WAIT_S, what="the question"
-    )
+    eventually(lambda: used.client.signal(waiting, "approval:check", YES), what="the question")
     eventually(
         lambda: any(
             (event.type, event.step) == ("step_completed", "delete_rows")
             for event in used.client.history(waiting)
         ),
-        timeout_s=WAIT_S,
         what="the deletion",
     )
     used.client.cancel(waiting)

@@ -48,6 +48,7 @@ from tests.forward_rig import Wires
 from tests.payload_rig import value
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import Rig, running
+from tests.waiting import until
 from workflow import codec
 from workflow.messages import SegmentResult, Task, Wait
 
@@ -244,9 +245,7 @@ class Bench:
             await asyncio.sleep(0)
 
     async def until_told(self, count: int) -> None:
-        async with asyncio.timeout(10):
-            while len(self.outcomes) < count:
-                await asyncio.sleep(0.005)
+        await until(lambda: len(self.outcomes) >= count)
 
 
 def _as_service(fake: Any) -> PayloadService:

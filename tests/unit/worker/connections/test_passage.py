@@ -31,8 +31,8 @@ from tests.passage_rig import (
     on_a_nodes_loop,
     passage,
     permit,
-    until,
 )
+from tests.waiting import until
 from workflow.steps.base import Settings
 
 BANK = permit('Domain::"bank.test:PORT"')

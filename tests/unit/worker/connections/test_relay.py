@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from node.worker.connections import relay
-from tests.passage_rig import PassageRig, Streams, on_a_nodes_loop, passage, permit, until
+from tests.passage_rig import PassageRig, Streams, on_a_nodes_loop, passage, permit
+from tests.waiting import until
 
 MIB = 1024 * 1024
 
