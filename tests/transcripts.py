@@ -79,7 +79,16 @@ _recording: _Recording | None = None
 _folders = {sys.executable: "<python>", sys.prefix: "<venv>", str(_REPOSITORY): "<repo>"}
 
 
+def _contains(message: str, value: str) -> bool:
+    """Return whether the value occurs in the message, and not just as a part of a longer number."""
+    before = r"(?<!\d)(?<!\d\.)" if value[:1].isdigit() else ""
+    after = r"(?!\d)" if value[-1:].isdigit() else ""
+    return re.search(before + re.escape(value) + after, message) is not None
+
+
 class _Matcher:
+    __name__ = "message"  # pytest uses this name in the id of a parametrized test.
+
     def __init__(self, values: Sequence[object]) -> None:
         self._values = [str(value) for value in values]
 
@@ -88,7 +97,7 @@ class _Matcher:
         if not isinstance(message, str) or not message.strip():
             return False
         _recording.add(message)
-        return all(value in message for value in self._values)
+        return all(_contains(message, value) for value in self._values)
 
     def __call__(self, error: BaseException) -> bool:
         return self == str(error)

@@ -30,7 +30,7 @@ def test_volatile_values_are_replaced(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("message", [None, "", "\n", "The limit is 4 s."])
+@pytest.mark.parametrize("message", [None, "", "\n", "The limit is 15 s."])
 def test_a_missing_message_or_value_never_matches(message: str | None) -> None:
     assert message != transcribed("5 s")
 
