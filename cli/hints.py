@@ -65,6 +65,8 @@ def _with_node(text: str, addresses: Sequence[str] | None) -> str:
     root = context.find_root()
 
     def added(found: re.Match[str]) -> str:
+        if found[1].split()[0] == "start":  # It calls no node, and is expensive to import.
+            return found[0]
         command = root.command
         for word in found[1].split():
             inner = command.get_command(root, word) if isinstance(command, click.Group) else None

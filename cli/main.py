@@ -16,6 +16,7 @@ from cli.commands import listed, load, names
 from cli.hints import TYPED, as_called, program, with_node
 from cli.stand_ins import use_stand_ins
 from node.interpreter import single_file
+from node.startup import import_aiohttp_without_ca_bundle, permanent_objects
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -26,6 +27,9 @@ EPILOG: Final = f"""{exits.TEXT}
 Shell completion, for bash (zsh and fish likewise):
   eval "$(_THAIYYAL_NODE_COMPLETE=bash_source thaiyyal-node)"
 """
+
+_CLIENT_ONLY: Final = ("cancel", "get", "history", "list", "logs", "run", "signal", "status", "watch", "why")
+"""Frequent commands that make requests only with `thaiyyal.client`, unless they are given `--local`."""
 
 
 class HelpFormatter(click.HelpFormatter):
@@ -187,8 +191,18 @@ def _output_lost(error: OSError) -> int:
     return exits.NOT_OK
 
 
+def _preload(name: str, options: Sequence[str]) -> None:
+    """Import the command that this process was started for, as cheaply as possible."""
+    with permanent_objects():
+        if name in _CLIENT_ONLY and "--local" not in options:
+            import_aiohttp_without_ca_bundle()
+        load(name)
+
+
 def _run(arguments: Sequence[str] | None) -> int:
     try:
+        if arguments is None and len(sys.argv) > 1:
+            _preload(sys.argv[1], sys.argv[2:])
         result: Any = commands.main(
             args=None if arguments is None else list(arguments),
             prog_name=program() if single_file() else "thaiyyal-node",

@@ -9,7 +9,6 @@ from rich.text import Text
 
 from cli.output import COLOURS, one_line, range_text, some
 from thaiyyal.cluster import Cluster, Member
-from workflow.resources import GIB, MEMORY
 
 MEMBER_COLOURS: Final = {
     "leader": "bold green",
@@ -97,6 +96,8 @@ def walls_lines(members: Sequence[Member]) -> list[str]:
 
 def reserved_text(member: Member) -> str:
     """`cpu=1/8,memory=3/29.5GiB,gpu=0/1`: reserved, and offered."""
+    from workflow.resources import GIB, MEMORY
+
     words = []
     for name, offered in (member.offered or {}).items():
         unit, step, digits = ("GiB", GIB, 2) if name == MEMORY else ("", 1, 3)

@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
@@ -15,10 +15,13 @@ from click.shell_completion import CompletionItem
 from cli import exits
 from cli.files import file_value, read_object, tell_warnings, typed_value
 from cli.hints import ASKED
-from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client
-from thaiyyal.connection import normal_address
+from thaiyyal.connection import DEFAULT_ADDRESS, normal_address
+from thaiyyal.errors import ApiError
 from thaiyyal.files import File
 from thaiyyal.names import Pin, split_name
+
+if TYPE_CHECKING:
+    from thaiyyal.client import Client
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 

@@ -20,7 +20,6 @@ from typing import Any, Final
 import click
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, Group, RenderResult
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
@@ -513,6 +512,8 @@ class StepBoard:
     """The live picture of an execution: fed with events, drawn by rich. Knows nothing of where events come from."""
 
     def __init__(self, execution_id: str, steps: Sequence[tuple[str, str]]) -> None:
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
         self.execution_id = execution_id
         self.status = "queued"
         self._types = dict(steps)

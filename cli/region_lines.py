@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cli.members import NO_REGION
 from cli.output import one_line, range_text
-from thaiyyal.regions import Drain, Drill, Region, Regions
+
+if TYPE_CHECKING:
+    from thaiyyal.regions import Drain, Drill, Region, Regions
 
 HOW_TO_BEGIN: Final = (
     "no node names a region. To begin, restart the nodes one by one with --region NAME; with two voters in each of "

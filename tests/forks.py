@@ -15,7 +15,6 @@ import io
 import itertools
 import json
 import os
-import pkgutil
 import runpy
 import socket
 import subprocess
@@ -36,6 +35,17 @@ _READ_LATE: Final = frozenset(
     {"COLUMNS", "LINES", "PYTEST_CURRENT_TEST", "TERM", "THAIYYAL_CONFIG", "THAIYYAL_NODE"}
 )
 _ENVIRONMENT: Final = {name: value for name, value in os.environ.items() if name not in _READ_LATE}
+_PRELOADED: Final = (
+    "cli.main",
+    "cli.single_file.packages",
+    "cryptography.hazmat.backends.openssl",
+    "encodings.idna",
+    "node.process.main",
+    "node.telemetry.collector",
+    "node.telemetry.logs",
+    "node.worker.named_clients",
+    "rich.progress",
+)
 _MESSAGE_BYTES_MAX: Final = 128 << 10
 _PR_SET_CHILD_SUBREAPER: Final = 36
 
@@ -143,18 +153,34 @@ def _original(number: int) -> socket.socket:
 
 
 def _import_all() -> None:
+    """Import and build in advance the things that each node or command would otherwise load on first use."""
+    gc.disable()
+    import msgspec
+
+    import thaiyyal
     from cli.commands import load
     from node import features
-    from node.cluster.questions import by_method
+    from node.build import build
+    from node.cluster.questions import answer_of, by_method
+    from node.values.fields import mapper_of
+    from workflow.level2 import formats
 
-    gc.disable()
-    load("start")
-    for name in ("cli.main", "cli.output", "node.process.main", "thaiyyal.client"):
+    for command in ("start", "status", "run", "list"):
+        load(command)
+    for name in _PRELOADED:
         importlib.import_module(name)
-    for module in pkgutil.walk_packages(features.__path__, f"{features.__name__}."):
-        if module.name.rpartition(".")[2] in ("state", "questions", "api", "background", "metrics"):
-            importlib.import_module(module.name)
-    by_method(features.questions())
+    client = thaiyyal.Client()
+    for name in dir(client):
+        getattr(client, name)
+    build()
+    formats.preload()
+    features.load()
+    features.metrics()
+    for kind in features.questions():
+        mapper_of(kind)
+        mapper_of(answer_of(kind))
+    for kinds in by_method(features.questions()).values():
+        msgspec.msgpack.Decoder(kinds)
     gc.freeze()
     gc.enable()
     assert threading.active_count() == 1, "a copy would lack the other threads"

@@ -40,16 +40,16 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import cached_property
+from pkgutil import resolve_name
 from queue import SimpleQueue
 from types import TracebackType
-from typing import Any, Final, Literal, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, Unpack, overload
 from urllib.parse import quote
 
 import aiohttp
 
 from thaiyyal import forks
-from thaiyyal.access import AccessCalls, SyncAccess
-from thaiyyal.analytics import Analytics, SyncAnalytics
 from thaiyyal.answers import (
     TERMINAL,
     Event,
@@ -69,35 +69,14 @@ from thaiyyal.answers import (
     known,
     workflow_of,
 )
-from thaiyyal.audit import AuditCalls, SyncAudit
-from thaiyyal.breakpoints import BreakpointCalls, SyncBreakpoints
-from thaiyyal.catalogues import CatalogueCalls, SyncCatalogues
-from thaiyyal.cluster import ClusterCalls, SyncCluster
-from thaiyyal.compliance import ComplianceCalls, SyncCompliance
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
-from thaiyyal.connections import ConnectionCalls, SyncConnections
-from thaiyyal.cost import Cost, SyncCost
-from thaiyyal.decisions import DecisionCalls, SyncDecisions
-from thaiyyal.drafts import DraftCalls, SyncDrafts
-from thaiyyal.erasure import ErasureCalls, SyncErasure
 from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.files import File
 from thaiyyal.forks import Forecast, ForkFrom, ForkOptions
 from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
-from thaiyyal.letters import LetterCalls, SyncLetters
-from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
-from thaiyyal.marks import MarkCalls, SyncMarks
-from thaiyyal.migrations import MigrationCalls, SyncMigrations
-from thaiyyal.moments import Evaluation, Moment, MomentCalls, Origin, Seq, Where
 from thaiyyal.names import Pin
-from thaiyyal.optimizing import Optimizing, SyncOptimizing
-from thaiyyal.packages import PackageCalls, SyncPackages
-from thaiyyal.people import PeopleCalls, SyncPeople
-from thaiyyal.regions import RegionCalls, SyncRegions
-from thaiyyal.releases import ReleaseCalls, SyncReleases
-from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 from thaiyyal.signing import signed_fields
 from thaiyyal.starts import (
     WITHOUT_WAITING,
@@ -108,10 +87,35 @@ from thaiyyal.starts import (
     payload_of,
     start_body,
 )
-from thaiyyal.templates import SyncTemplates, TemplateCalls
-from thaiyyal.trials import SyncTrials, TrialCalls
 from thaiyyal.uploads import fetched, fields_ahead, sent_ahead
-from thaiyyal.values import SyncValues, ValueCalls
+
+if TYPE_CHECKING:
+    from thaiyyal.access import AccessCalls, SyncAccess
+    from thaiyyal.analytics import Analytics, SyncAnalytics
+    from thaiyyal.audit import AuditCalls, SyncAudit
+    from thaiyyal.breakpoints import BreakpointCalls, SyncBreakpoints
+    from thaiyyal.catalogues import CatalogueCalls, SyncCatalogues
+    from thaiyyal.cluster import ClusterCalls, SyncCluster
+    from thaiyyal.compliance import ComplianceCalls, SyncCompliance
+    from thaiyyal.connections import ConnectionCalls, SyncConnections
+    from thaiyyal.cost import Cost, SyncCost
+    from thaiyyal.decisions import DecisionCalls, SyncDecisions
+    from thaiyyal.drafts import DraftCalls, SyncDrafts
+    from thaiyyal.erasure import ErasureCalls, SyncErasure
+    from thaiyyal.letters import LetterCalls, SyncLetters
+    from thaiyyal.logins import LoginCalls, SyncLogins
+    from thaiyyal.marks import MarkCalls, SyncMarks
+    from thaiyyal.migrations import MigrationCalls, SyncMigrations
+    from thaiyyal.moments import Evaluation, Moment, MomentCalls, Origin, Seq, Where
+    from thaiyyal.optimizing import Optimizing, SyncOptimizing
+    from thaiyyal.packages import PackageCalls, SyncPackages
+    from thaiyyal.people import PeopleCalls, SyncPeople
+    from thaiyyal.regions import RegionCalls, SyncRegions
+    from thaiyyal.releases import ReleaseCalls, SyncReleases
+    from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
+    from thaiyyal.templates import SyncTemplates, TemplateCalls
+    from thaiyyal.trials import SyncTrials, TrialCalls
+    from thaiyyal.values import SyncValues, ValueCalls
 
 __all__ = [
     "DEFAULT_ADDRESS",
@@ -151,11 +155,51 @@ _wait_slice_s: Final = 30.0
 T = TypeVar("T")
 
 
+def _api(path: str) -> cached_property[Any]:
+    """Declare a sub-API of `Client`, given as `module:Class`. Its module is imported on first use."""
+    return cached_property(lambda client: resolve_name(f"thaiyyal.{path}")(client._connection))
+
+
+def _sync_api(path: str, wrapped: str) -> cached_property[Any]:
+    """Declare a sub-API of `SyncClient` that wraps an attribute of `Client`. Its module is imported on first use."""
+    return cached_property(
+        lambda client: resolve_name(f"thaiyyal.{path}")(getattr(client._client, wrapped), client._wait)
+    )
+
+
 # --- the async client -------------------------------------------------------------------------------------
 
 
 class Client:
     """Owns a connection pool; use it as `async with`, or call `close()`."""
+
+    _moments: cached_property[MomentCalls] = _api("moments:MomentCalls")
+    cluster: cached_property[ClusterCalls] = _api("cluster:ClusterCalls")
+    regions: cached_property[RegionCalls] = _api("regions:RegionCalls")
+    access: cached_property[AccessCalls] = _api("access:AccessCalls")
+    logins: cached_property[LoginCalls] = _api("logins:LoginCalls")
+    decisions: cached_property[DecisionCalls] = _api("decisions:DecisionCalls")
+    dead_letters: cached_property[LetterCalls] = _api("letters:LetterCalls")
+    breakpoints: cached_property[BreakpointCalls] = _api("breakpoints:BreakpointCalls")
+    values: cached_property[ValueCalls] = _api("values:ValueCalls")
+    releases: cached_property[ReleaseCalls] = _api("releases:ReleaseCalls")
+    migrations: cached_property[MigrationCalls] = _api("migrations:MigrationCalls")
+    connections: cached_property[ConnectionCalls] = _api("connections:ConnectionCalls")
+    packages: cached_property[PackageCalls] = _api("packages:PackageCalls")
+    catalogues: cached_property[CatalogueCalls] = _api("catalogues:CatalogueCalls")
+    drafts: cached_property[DraftCalls] = _api("drafts:DraftCalls")
+    marks: cached_property[MarkCalls] = _api("marks:MarkCalls")
+    people: cached_property[PeopleCalls] = _api("people:PeopleCalls")
+    erasure: cached_property[ErasureCalls] = _api("erasure:ErasureCalls")
+    trials: cached_property[TrialCalls] = _api("trials:TrialCalls")
+    templates: cached_property[TemplateCalls] = _api("templates:TemplateCalls")
+    schedules: cached_property[ScheduleCalls] = _api("schedules:ScheduleCalls")
+    calendars: cached_property[CalendarCalls] = _api("schedules:CalendarCalls")
+    audit: cached_property[AuditCalls] = _api("audit:AuditCalls")
+    compliance: cached_property[ComplianceCalls] = _api("compliance:ComplianceCalls")
+    analytics: cached_property[Analytics] = _api("analytics:Analytics")
+    cost: cached_property[Cost] = _api("cost:Cost")
+    optimizing: cached_property[Optimizing] = _api("optimizing:Optimizing")
 
     def __init__(
         self,
@@ -180,33 +224,6 @@ class Client:
         )
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self._graphql = GraphQLCalls(self._connection)
-        self._moments = MomentCalls(self._connection)
-        self.cluster = ClusterCalls(self._connection)
-        self.regions = RegionCalls(self._connection)
-        self.access = AccessCalls(self._connection)
-        self.logins = LoginCalls(self._connection)
-        self.decisions = DecisionCalls(self._connection)
-        self.dead_letters = LetterCalls(self._connection)
-        self.breakpoints = BreakpointCalls(self._connection)
-        self.values = ValueCalls(self._connection)
-        self.releases = ReleaseCalls(self._connection)
-        self.migrations = MigrationCalls(self._connection)
-        self.connections = ConnectionCalls(self._connection)
-        self.packages = PackageCalls(self._connection)
-        self.catalogues = CatalogueCalls(self._connection)
-        self.drafts = DraftCalls(self._connection)
-        self.marks = MarkCalls(self._connection)
-        self.people = PeopleCalls(self._connection)
-        self.erasure = ErasureCalls(self._connection)
-        self.trials = TrialCalls(self._connection)
-        self.templates = TemplateCalls(self._connection)
-        self.schedules = ScheduleCalls(self._connection)
-        self.calendars = CalendarCalls(self._connection)
-        self.audit = AuditCalls(self._connection)
-        self.compliance = ComplianceCalls(self._connection)
-        self.analytics = Analytics(self._connection)
-        self.cost = Cost(self._connection)
-        self.optimizing = Optimizing(self._connection)
 
     async def __aenter__(self) -> Client:
         return self
@@ -791,6 +808,33 @@ class SyncClient:
     It runs an event loop in a thread of its own; every method blocks until its answer is there.
     """
 
+    cluster: cached_property[SyncCluster] = _sync_api("cluster:SyncCluster", "cluster")
+    access: cached_property[SyncAccess] = _sync_api("access:SyncAccess", "access")
+    logins: cached_property[SyncLogins] = _sync_api("logins:SyncLogins", "logins")
+    decisions: cached_property[SyncDecisions] = _sync_api("decisions:SyncDecisions", "decisions")
+    dead_letters: cached_property[SyncLetters] = _sync_api("letters:SyncLetters", "dead_letters")
+    regions: cached_property[SyncRegions] = _sync_api("regions:SyncRegions", "regions")
+    breakpoints: cached_property[SyncBreakpoints] = _sync_api("breakpoints:SyncBreakpoints", "breakpoints")
+    releases: cached_property[SyncReleases] = _sync_api("releases:SyncReleases", "releases")
+    migrations: cached_property[SyncMigrations] = _sync_api("migrations:SyncMigrations", "migrations")
+    connections: cached_property[SyncConnections] = _sync_api("connections:SyncConnections", "connections")
+    packages: cached_property[SyncPackages] = _sync_api("packages:SyncPackages", "packages")
+    catalogues: cached_property[SyncCatalogues] = _sync_api("catalogues:SyncCatalogues", "catalogues")
+    drafts: cached_property[SyncDrafts] = _sync_api("drafts:SyncDrafts", "drafts")
+    marks: cached_property[SyncMarks] = _sync_api("marks:SyncMarks", "marks")
+    erasure: cached_property[SyncErasure] = _sync_api("erasure:SyncErasure", "erasure")
+    values: cached_property[SyncValues] = _sync_api("values:SyncValues", "values")
+    people: cached_property[SyncPeople] = _sync_api("people:SyncPeople", "people")
+    trials: cached_property[SyncTrials] = _sync_api("trials:SyncTrials", "trials")
+    templates: cached_property[SyncTemplates] = _sync_api("templates:SyncTemplates", "templates")
+    schedules: cached_property[SyncSchedules] = _sync_api("schedules:SyncSchedules", "schedules")
+    calendars: cached_property[SyncCalendars] = _sync_api("schedules:SyncCalendars", "calendars")
+    audit: cached_property[SyncAudit] = _sync_api("audit:SyncAudit", "audit")
+    compliance: cached_property[SyncCompliance] = _sync_api("compliance:SyncCompliance", "compliance")
+    analytics: cached_property[SyncAnalytics] = _sync_api("analytics:SyncAnalytics", "analytics")
+    cost: cached_property[SyncCost] = _sync_api("cost:SyncCost", "cost")
+    optimizing: cached_property[SyncOptimizing] = _sync_api("optimizing:SyncOptimizing", "optimizing")
+
     def __init__(
         self,
         addresses: str | Sequence[str] = DEFAULT_ADDRESS,
@@ -817,32 +861,6 @@ class SyncClient:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="thaiyyal-client", daemon=True)
         self._thread.start()
-        self.cluster = SyncCluster(self._client.cluster, self._wait)
-        self.access = SyncAccess(self._client.access, self._wait)
-        self.logins = SyncLogins(self._client.logins, self._wait)
-        self.decisions = SyncDecisions(self._client.decisions, self._wait)
-        self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
-        self.regions = SyncRegions(self._client.regions, self._wait)
-        self.breakpoints = SyncBreakpoints(self._client.breakpoints, self._wait)
-        self.releases = SyncReleases(self._client.releases, self._wait)
-        self.migrations = SyncMigrations(self._client.migrations, self._wait)
-        self.connections = SyncConnections(self._client.connections, self._wait)
-        self.packages = SyncPackages(self._client.packages, self._wait)
-        self.catalogues = SyncCatalogues(self._client.catalogues, self._wait)
-        self.drafts = SyncDrafts(self._client.drafts, self._wait)
-        self.marks = SyncMarks(self._client.marks, self._wait)
-        self.erasure = SyncErasure(self._client.erasure, self._wait)
-        self.values = SyncValues(self._client.values, self._wait)
-        self.people = SyncPeople(self._client.people, self._wait)
-        self.trials = SyncTrials(self._client.trials, self._wait)
-        self.templates = SyncTemplates(self._client.templates, self._wait)
-        self.schedules = SyncSchedules(self._client.schedules, self._wait)
-        self.calendars = SyncCalendars(self._client.calendars, self._wait)
-        self.audit = SyncAudit(self._client.audit, self._wait)
-        self.compliance = SyncCompliance(self._client.compliance, self._wait)
-        self.analytics = SyncAnalytics(self._client.analytics, self._wait)
-        self.cost = SyncCost(self._client.cost, self._wait)
-        self.optimizing = SyncOptimizing(self._client.optimizing, self._wait)
 
     def __enter__(self) -> SyncClient:
         return self

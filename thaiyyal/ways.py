@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Sequence
+from functools import cache
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -20,9 +21,18 @@ class Way(NamedTuple):
 
     url: str
     headers: dict[str, str]
-    ssl: ssl.SSLContext | bool
+    trusted: ssl.SSLContext | bool
     login: Login | None = None
     """Whose token is in the headers, where it is that of a login."""
+
+    @property
+    def ssl(self) -> ssl.SSLContext | bool:
+        """The `ssl` argument for aiohttp. The system's certificates are loaded for the first HTTPS request."""
+        return (
+            _system_context()
+            if self.trusted is True and urlsplit(self.url).scheme == "https"
+            else self.trusted
+        )
 
 
 class CaUnreadable(OSError):
@@ -31,6 +41,13 @@ class CaUnreadable(OSError):
 
 class ConsistencyUnknown(ValueError):
     """What was asked for is none."""
+
+
+@cache
+def _system_context() -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    context.set_alpn_protocols(["http/1.1"])
+    return context
 
 
 def _trusting(ca: str | os.PathLike[str]) -> ssl.SSLContext:
@@ -128,7 +145,7 @@ class Ways:
         local = local_access(address)
         if local is not None:
             headers["Authorization"] = f"Bearer {local.token}"
-        return Way(address, headers, way.ssl)
+        return Way(address, headers, way.trusted)
 
     def _look_own(self, address: str) -> Way:
         local = (

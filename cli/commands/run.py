@@ -6,7 +6,7 @@ WORKFLOW is a file as the editor exports it, or YAML; `-` reads standard input.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -34,7 +34,9 @@ from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
 from thaiyyal.names import Pin
-from thaiyyal.trials import Verdict
+
+if TYPE_CHECKING:
+    from thaiyyal.trials import Verdict
 
 SECTION = "Run workflows"
 ORDER = 10

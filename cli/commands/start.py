@@ -29,6 +29,7 @@ from cli.reload import Reloading, tell_origins
 from cli.settings import typed_options
 from cli.start_options import Start, node_settings, start_settings
 from cli.wall_options import with_walls
+from node.startup import permanent_objects
 
 SECTION = "Run nodes"
 ORDER = 10
@@ -39,13 +40,17 @@ log = logging.getLogger(__name__)
 @click.command(cls=Start, params=start_settings.params)
 def command(config: Path | None, log_format: Any, log_level: Any, **options: Any) -> None:
     live_as_child_of_process_1()
-    from cli.single_file.packages import left_behind
-    from node.interpreter import single_file
-    from node.process.failures import Cure, PeerFailed
-    from node.process.main import run_peer
-    from node.process.start_command import StartCommand
-    from node.telemetry.logs import configure_logs
-    from node.worker.proxies import NO_PROXIES
+    with permanent_objects():
+        from cli.single_file.packages import left_behind
+        from node import features
+        from node.interpreter import single_file
+        from node.process.failures import Cure, PeerFailed
+        from node.process.main import run_peer
+        from node.process.start_command import StartCommand
+        from node.telemetry.logs import configure_logs
+        from node.worker.proxies import NO_PROXIES
+
+        features.load()
 
     context = click.get_current_context()
     typed = StartCommand(program(), typed_options(context))

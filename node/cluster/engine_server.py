@@ -20,7 +20,16 @@ from node.cluster.arrivals import Arrivals
 from node.cluster.event_pages import event_pages
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.once import Once
-from node.cluster.questions import COMMAND, Change, Kind, Question, answered, by_method, reader_of
+from node.cluster.questions import (
+    COMMAND,
+    Change,
+    Kind,
+    Question,
+    answered,
+    by_method,
+    lazy_decoder,
+    reader_of,
+)
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (
@@ -100,7 +109,7 @@ class EngineServer:
         self.arrivals: Arrivals | None = None
         watch.add_listener(self._leader_changed)
         asked = by_method(questions)
-        self._read_command = msgspec.msgpack.Decoder(wire.CommandCall[asked.pop(COMMAND)]).decode  # type: ignore[misc]
+        self._read_command = lazy_decoder(wire.CommandCall[asked.pop(COMMAND)])  # type: ignore[misc]
         self._readers = {method: reader_of(kinds) for method, kinds in asked.items()}
         self._served = {method: self._answering(read) for method, read in self._readers.items()}
         self._served |= self._handlers()

@@ -39,7 +39,6 @@ import msgspec
 from msgspec import Struct
 
 from node.identity.node_roles import rule_of
-from node.values.fields import mapper_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -141,6 +140,12 @@ def written(question: Question[Any]) -> object:
     return question if fields or question.__struct_config__.tag is not None else None
 
 
+def lazy_decoder(kind: Any) -> Callable[[bytes], Any]:
+    """Return a decoder that is built on first use, because most nodes receive few types of requests."""
+    decoder = cache(lambda: msgspec.msgpack.Decoder(kind))
+    return lambda payload: decoder().decode(payload)
+
+
 def reader_of(kinds: Any) -> Callable[[bytes], Question[Any]]:
     """For what `written` gives of a question, or of one of a union."""
     fields = getattr(kinds, "__struct_fields__", None)
@@ -149,17 +154,14 @@ def reader_of(kinds: Any) -> Callable[[bytes], Question[Any]]:
     if fields is not None and kinds.is_bare:
         read = msgspec.msgpack.Decoder(get_type_hints(kinds)[fields[0]]).decode
         return lambda payload: kinds(read(payload))
-    return msgspec.msgpack.Decoder(kinds).decode
+    return lazy_decoder(kinds)
 
 
 def by_method(kinds: Iterable[Kind]) -> dict[str, Any]:
     """What is read where a method is asked: a question, or one of several. Raises ValueError for two that cannot be
-    told apart and for a method that nobody may ask, TypeError for one without a method, or with `bytes` that do not
-    say what they are."""
+    told apart and for a method that nobody may ask, TypeError for one without a method."""
     found: dict[str, list[Kind]] = {}
     for kind in kinds:
-        mapper_of(kind)
-        mapper_of(answer_of(kind))
         if not hasattr(kind, "method"):
             raise TypeError(f'{kind.__module__}.{kind.__name__} has no `method`, such as "engine.kv"')
         if rule_of(f"call.{kind.method}") is None:

@@ -17,7 +17,6 @@ without our dependencies.
 from __future__ import annotations
 
 import pkgutil
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -49,7 +48,11 @@ class Feature:
     def made(self, module: str, *kinds: type) -> list[Any]:
         """Classes and objects of these kinds that a module of this feature makes itself, or has of its namesake in a
         folder below."""
-        is_own = re.compile(rf"{__name__}\.{self.name}(\.\w+)?\.{module}").fullmatch
+
+        def is_own(path: str) -> bool:
+            first, *rest = path.removeprefix(f"{__name__}.").split(".")
+            return first == self.name and len(rest) in (1, 2) and rest[-1] == module
+
         return [
             thing
             for thing in self.module(module).values()
@@ -64,6 +67,14 @@ def features() -> tuple[Feature, ...]:
     names = sorted(found.name for found in pkgutil.iter_modules(__path__) if found.ispkg)
     abouts = [(import_module(f"{__name__}.{name}").__doc__ or "").partition("\n")[0] for name in names]
     return tuple(Feature(name, about.rstrip(".")) for name, about in zip(names, abouts, strict=True))
+
+
+def load() -> None:
+    """Import the modules of all features that a node needs in order to start."""
+    schema()
+    for module in ("questions", "background", "api"):
+        for feature in features():
+            feature.module(module)
 
 
 def united(what: str, given: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:

@@ -9,9 +9,13 @@ It ends when the node closes the socket, and when its memory is full: the node s
 
 from __future__ import annotations
 
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
 import contextlib
 import ctypes
-import gc
 import os
 import socket
 import sys
@@ -178,4 +182,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     main()

@@ -14,9 +14,13 @@ serves (`walls/inside.py`).
 
 from __future__ import annotations
 
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
 import asyncio
 import contextlib
-import gc
 import os
 import queue
 import signal
@@ -79,6 +83,7 @@ from node.worker.user_steps import StepTypesInvalid, ask_secret, current_attempt
 from node.worker.watching import WatchedLoop, watch_steps
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 from workflow.codec import for_older
+from workflow.level2 import formats
 from workflow.messages import SegmentResult, StepError, Usage
 from workflow.steps.base import Services, Settings
 
@@ -454,6 +459,8 @@ def main() -> None:
     os.close(page_descriptor)
     outbox = Outbox(outbox_socket)
     payload_dir = settings.payload_dir
+    if settings.user is not None:
+        formats.preload()  # The other user may have no permission to read this installation.
     try:
         if settings.user is not None and payload_dir:
             # the way there leads through the node's own directory, which the other user cannot enter
@@ -517,4 +524,6 @@ def receive_first(inbox: socket.socket, splitter: FrameSplitter, kind: type[_T])
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     main()

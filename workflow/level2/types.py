@@ -14,8 +14,7 @@ from typing import Any, Final
 from workflow.level2 import analytics, approval, control, evaluate, http, questions
 from workflow.level2.decisions import needed_max
 from workflow.level2.evaluate import array_of, scope_of
-from workflow.level2.formats.formatting import run_format
-from workflow.level2.formats.parsing import run_parse
+from workflow.level2.formats import run_format, run_parse
 from workflow.level2.operators import plain
 from workflow.level2.scope import ExpressionError, secrets_of
 from workflow.level2.shapes import DataField as F

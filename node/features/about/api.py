@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import json as msgspec_json
-from prometheus_client.exposition import choose_encoder
-from prometheus_client.registry import Collector
 
 from node import features
 from node.api.negotiating import wanted
@@ -21,10 +19,12 @@ from node.api.server import READ_AT_ONCE_BYTES_MAX, Call
 from node.coordinator.engine import Forwards
 from node.features.about.sbom import bill_of_materials
 from node.rights.permissions import Permission
-from node.telemetry.collector import registry_of
 from workflow.catalogue.functions import functions
 from workflow.catalogue.own import described_in
 from workflow.schema import with_own_types, workflow_schema
+
+if TYPE_CHECKING:
+    from prometheus_client.registry import Collector
 
 TAG: Final = "node"
 TAG_ABOUT: Final = "The node about itself"
@@ -172,6 +172,8 @@ async def get_workflow_schema(call: Call) -> AnyReply:
 )
 async def metrics(call: Call) -> AnyReply:
     """Metrics, in the format of Prometheus or as OpenMetrics, as `Accept` says."""
+    from node.telemetry.collector import registry_of
+
     encode, content_type = _format_of(call.request.headers.get("Accept", ""))
     return Reply(
         encode(registry_of(features.metrics(), lambda: _figures(call))),
@@ -193,6 +195,8 @@ def _figures(call: Call) -> Mapping[str, Any]:
 
 def _format_of(accept: str) -> tuple[Callable[[Collector], bytes], str]:
     """(how to write a registry, its media type). Who names nothing that there is gets the text: scrapers read it."""
+    from prometheus_client.exposition import choose_encoder
+
     for name, entry in wanted(accept):
         if name in _SCRAPED and entry.isascii():
             try:

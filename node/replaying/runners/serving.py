@@ -6,6 +6,10 @@ Its standard output is the user's to print to. Nothing of the user's is imported
 from __future__ import annotations
 
 import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
 import logging
 import os
 import sys
@@ -194,4 +198,6 @@ def _next(questions: BinaryIO) -> bytes:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     main()

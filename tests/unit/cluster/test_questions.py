@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec import Struct
 
@@ -13,12 +14,12 @@ from node.cluster import wire
 from node.cluster.engine_server import EngineServer
 from node.cluster.forward import ClusterEngine
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.questions import Change, Question, by_method, reader_of, written
+from node.cluster.questions import Change, Question, answer_of, by_method, reader_of, written
 from node.errors import RequestInvalid
 from node.features import questions
 from node.features.kv.questions import GetKv
 from node.features.queues.questions import GetDemand, ListQueues
-from node.values.fields import Plain
+from node.values.fields import Plain, mapper_of
 from tests.forward_rig import Wires
 from tests.unit.coordinator.rig import running
 
@@ -62,7 +63,16 @@ def test_two_questions_that_cannot_be_told_apart_are_refused_by_name(pair: Any) 
 
 def test_bytes_that_do_not_say_what_they_are_are_refused_by_name() -> None:
     with pytest.raises(TypeError, match=r"Unsaid\.note .* neither Value"):
-        by_method([GetUnsaid])
+        mapper_of(answer_of(GetUnsaid))
+
+
+def test_every_request_declares_its_bytes_and_can_be_decoded() -> None:
+    """A node builds these mappers and decoders on first use, so a mistake would not prevent its start."""
+    for kind in questions():
+        mapper_of(kind)
+        mapper_of(answer_of(kind))
+    for kinds in by_method(questions()).values():
+        msgspec.msgpack.Decoder(kinds)
 
 
 def test_a_method_that_nobody_may_ask_is_refused() -> None:

@@ -19,7 +19,7 @@ def methods_of(face: object) -> set[str]:
 async def test_every_method_is_in_the_table() -> None:
     async with Client() as client:
         groups: dict[str, Any] = {
-            name: face for name, face in vars(client).items() if not name.startswith("_")
+            name: getattr(client, name) for name in Client.__annotations__ if not name.startswith("_")
         }
         named = set(re.findall(r"`(\w+)`", re.sub(r"\| `client\.\w+`.*|`client\.\w+`:.*", "", TABLE)))
         assert named == methods_of(client) - {"close"}
@@ -31,3 +31,12 @@ async def test_every_method_is_in_the_table() -> None:
 
 def test_the_blocking_client_has_the_same_methods() -> None:
     assert methods_of(SyncClient) == methods_of(Client)
+
+
+def test_each_sub_api_has_its_declared_type_and_is_created_once() -> None:
+    with SyncClient() as blocking:
+        for client in (Client(), blocking):
+            for name, annotation in type(client).__annotations__.items():
+                api = getattr(client, name)
+                assert annotation == f"cached_property[{type(api).__name__}]"
+                assert getattr(client, name) is api

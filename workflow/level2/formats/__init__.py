@@ -2,8 +2,36 @@
 
 `parsing.py` and `formatting.py` are the two steps: start there. `csv_reading.py` and `excel.py` find rows, `tables.py`
 makes a table of them, `columns.py` says which of their cells are numbers, `declared.py` and `declared_dates.py` read
-what `types` says, and `summaries.py` tells units and totals from records. `csv_writing.py` and `xml_values.py` have
-their formats, `findings.py` what `validate` warns of.
+what `types` says, and `summaries.py` tells units and totals from records. `csv_writing.py`, `yaml_writing.py` and
+`xml_values.py` have their formats, `findings.py` what `validate` warns of.
 
 Nothing here guesses in silence: what a text does not tell is an error that names the line and the option that tells it.
 """
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from importlib import import_module
+
+from workflow.steps.base import RunState, Services, Step
+from workflow.values import Value
+
+
+def run_parse(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Run a `parse` step. Its code is imported on first use, because most runners never need it."""
+    from workflow.level2.formats import parsing
+
+    return parsing.run_parse(step, inputs, state, services)
+
+
+def run_format(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Run a `format` step. Its code is imported on first use, because most runners never need it."""
+    from workflow.level2.formats import formatting
+
+    return formatting.run_format(step, inputs, state, services)
+
+
+def preload() -> None:
+    """Import the code of both steps now, for a process that may be unable to import it later."""
+    for module in (f"{__name__}.formatting", f"{__name__}.yaml_writing", "workflow.yaml_text"):
+        import_module(module)

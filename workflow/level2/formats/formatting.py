@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
-
-import yaml
 
 from workflow.level2.formats.csv_writing import columns_of, write_table
 from workflow.level2.formats.excel import write_excel
@@ -49,7 +46,9 @@ def _formatted(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
             items = value if isinstance(value, list) else [value]
             return "".join([f"{json_text(item)}\n" for item in items])
         case "YAML":
-            return _yaml(value)
+            from workflow.level2.formats.yaml_writing import write_yaml
+
+            return write_yaml(value)
         case "XML":
             return write_xml(value)
     return json_form(value, indent="  " if data.get("pretty_print") else None)
@@ -89,28 +88,3 @@ def table_of(value: Value, columns: Sequence[str] | None) -> tuple[list[dict[str
 
 def _a(kind: str) -> str:
     return kind if kind in ("null", "bytes") else f"{'an' if kind[0] in 'aeiou' else 'a'} {kind}"
-
-
-# --- YAML -----------------------------------------------------------------------------------------------------
-
-
-class _Dumper(yaml.SafeDumper):
-    """Writes no anchors, and quotes around each text that some version of YAML reads as something else."""
-
-    def ignore_aliases(self, data: Any) -> bool:
-        return True
-
-
-def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    looks_like_number = text[:1] in "0123456789+-." and text.strip("0123456789+-.,:_eExXoOabcdfABCDF") == ""
-    style = "|" if "\n" in text else '"' if text and looks_like_number else None
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
-
-
-_Dumper.add_representer(str, _represent_text)
-
-
-def _yaml(value: Value) -> str:
-    plain = json.loads(json_text(value))
-    written: str = yaml.dump(plain, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=2**30)
-    return written.removesuffix("...\n")

@@ -19,7 +19,6 @@ from workflow.source import json_reason
 from workflow.steps.base import RunState, Services, Step, StepFailed
 from workflow.steps.json_text import decode_exact
 from workflow.values import Bytes, Value, from_json, parse_float
-from workflow.yaml_text import YamlInvalid, read_yaml
 
 INPUT_TYPES: Final = ("AUTO", "JSON", "JSONL", "CSV", "TSV", "EXCEL", "YAML", "XML")
 
@@ -195,6 +194,8 @@ def _json_lines(text: str) -> list[Value]:
 
 def _yaml(text: str) -> Value:
     """A document of YAML 1.2, or lines of `name: text` that are none, as `subject: Re: your order`."""
+    from workflow.yaml_text import YamlInvalid, read_yaml
+
     try:
         return decode_exact(read_yaml(text).json)
     except YamlInvalid as error:

@@ -7,6 +7,10 @@ over. It has no secrets and no user's code, and keys only during a job.
 from __future__ import annotations
 
 import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
 import logging
 import os
 import sys
@@ -69,7 +73,6 @@ def main() -> None:
     os.nice(5)  # steps of executions, and the node itself, go first
     logging.disable()  # what `log` steps say
     sys.setrecursionlimit(_FRAMES_MAX)
-    gc.freeze()
     gc.set_threshold(50_000, _NEVER, _NEVER)
     timelines, plans = Timelines(), Plans()
     write_to_node(Ready())
@@ -80,4 +83,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     main()

@@ -7,8 +7,12 @@ The node watches its time and its memory, and kills it; nothing that it leaves h
 
 from __future__ import annotations
 
-import errno
 import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
+import errno
 import os
 import socket
 import sqlite3
@@ -194,4 +198,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     main()
