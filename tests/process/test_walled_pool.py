@@ -39,6 +39,12 @@ async def test_a_step_cannot_read_the_tmp_of_another_tenant_or_of_the_machine(tm
             assert await pool.evaluate(f"Path('{place}/big').write_bytes(bytes(2 << 20))") == "ENOSPC"
 
 
+async def test_a_sandboxed_runner_can_import_the_formats_on_first_use():
+    async with walled_pool() as pool:
+        module = "__import__('workflow.level2.formats.yaml_writing', fromlist=['write_yaml'])"
+        assert await pool.evaluate(f"{module}.write_yaml(['a'])") == "- a\n"
+
+
 async def test_a_runner_is_ended_before_its_place_serves_other_rights():
     async with walled_pool(walled_runners_max=1, walled_reserve=1) as pool:
         pool.rules += FOR_PAYROLL
