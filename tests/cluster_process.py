@@ -23,6 +23,8 @@ FORM_TIMEOUT_S = 90.0
 class Cluster:
     """Nodes by name: v0, v1, … may vote, w0, w1, … are workers."""
 
+    node_type: Any = NodeProcess
+
     def __init__(
         self, directory: Path, *, options: Sequence[str] = (), env: dict[str, str] | None = None
     ) -> None:
@@ -43,7 +45,7 @@ class Cluster:
             command += ["--join", self.cluster_address(via), "--token", token["text"]]
         if name.startswith("w"):
             command += ["--role", "worker"]
-        node = self.nodes[name] = NodeProcess(self.directory / name, *command, env=self.env)
+        node = self.nodes[name] = self.node_type(self.directory / name, *command, env=self.env)
         if start:
             node.start()
             self.note(name)

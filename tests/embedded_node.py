@@ -29,7 +29,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, ContextVar
@@ -168,6 +168,8 @@ class EmbeddedNode(Endpoint):
             self._logging.enter_context(self._capturing_logs())
             self._loop = cleanup.enter_context(_loop_in_thread())
             long_leases = partial(remote.RemoteSettings, lease_s=2 * _DAY_S, fresh_s=_DAY_S)
+            if settings.worker.load:
+                cleanup.enter_context(_private_step_types(settings.worker.load))
             with (
                 patch.object(remote, "RemoteSettings", long_leases),
                 patch.object(agent, "AgentSettings", partial(agent.AgentSettings, lease_s=_DAY_S)),
@@ -284,6 +286,22 @@ class EmbeddedNode(Endpoint):
     def wait_event(self, name: str) -> dict[str, Any]:
         """Return the first log record with this event name."""
         return eventually(lambda: [each for each in self.events() if each["event"] == name], what=name)[0]
+
+
+@contextmanager
+def _private_step_types(modules: Sequence[str]) -> Iterator[None]:
+    """Make `--load` import the modules again, into a registry that does not hold the step types of other tests."""
+    imported = {name: sys.modules.pop(name) for name in modules if name in sys.modules}
+    try:
+        with patch("thaiyyal.step_types._registered", {}):
+            yield
+    finally:
+        for name in modules:
+            sys.modules.pop(name, None)
+            package, _, attribute = name.rpartition(".")
+            if package in sys.modules:
+                vars(sys.modules[package]).pop(attribute, None)
+        sys.modules.update(imported)
 
 
 @contextmanager

@@ -90,6 +90,11 @@ class NodeProcess:
         assert self.process is not None
         return self.process.pid
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that point the CLI at this node."""
+        return {"THAIYYAL_NODE": self.address}
+
     def request(self, method: str, path: str, body: Any = None, *, timeout_s: float = 30.0) -> Any:
         """One plain request to the API; the JSON of its answer. Raises HTTPError for a problem."""
         data = None if body is None else json.dumps(body).encode()

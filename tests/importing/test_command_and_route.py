@@ -10,7 +10,7 @@ import pytest
 from cli.exits import Stop
 from cli.package_index import Index
 from cli.package_wheels import Gathering
-from tests.node_process import node, run_cli
+from tests.embedded_node import embedded_node, run_cli
 from thaiyyal import ApiError, SyncClient
 
 HEAD = "document: {dsl: 1.0.0, name: Night Job}\n"
@@ -20,7 +20,7 @@ PART = HEAD + 'do: [{"list\\e[2J": {run: {shell: {command: ls}}}}]\n'
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
-    with node(tmp_path_factory.mktemp("importing") / "node") as process:
+    with embedded_node(tmp_path_factory.mktemp("importing") / "node") as process:
         yield process
 
 

@@ -22,7 +22,7 @@ from node.replaying.change import Change
 from node.replaying.replay import replay
 from node.worker.user_steps import load_step_types
 from tests.bundles_rig import payload_of
-from tests.node_process import node
+from tests.embedded_node import embedded_node
 from tests.process.test_examples import EXAMPLES, NAMES, SIGNALS, start
 from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_otherwise
 
@@ -56,7 +56,7 @@ def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> di
         str(folder / "clients.json"),
     ]
     options += [word for module in MODULES for word in ("--load", module)]
-    with node(folder / "data", *options) as process, process.client() as client:
+    with embedded_node(folder / "data", *options) as process, process.client() as client:
         client.register_workflow((EXAMPLES / "etl.json").read_text())
         ids = {
             name: start(client, name, signals=[SIGNALS[name]] if name in SIGNALS else ()) for name in NAMES

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster_process import Cluster
-from tests.node_process import NodeProcess, node, run_cli
+from tests.embedded_node import run_cli
+from tests.node_process import NodeProcess, node
 from tests.waiting import eventually
 
 

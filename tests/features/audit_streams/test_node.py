@@ -10,8 +10,8 @@ import pytest
 
 from cli.audit_stream_health import findings
 from node.identity.master_keys import new_key_text
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.audit_streams.receivers import free_port, web
-from tests.node_process import node, run_cli
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
@@ -23,7 +23,7 @@ def served(tmp_path_factory):
     folder = tmp_path_factory.mktemp("streams")
     (folder / "key").write_text(new_key_text(os.urandom(32)))
     options = ("--slots", "1", "--master-key-file", str(folder / "key"), "--allow-http", "--allow-localhost")
-    with node(folder / "n", *options) as running:
+    with embedded_node(folder / "n", *options) as running:
         yield running
 
 

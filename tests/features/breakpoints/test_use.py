@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.ledger import Ledger, ledger
 from tests.marked import Person, Refused, flow, node_options, step
-from tests.node_process import NodeProcess, node, run_cli
 from tests.process.test_debug import script
 from tests.waiting import eventually
 from thaiyyal import ApiError
@@ -28,7 +28,7 @@ PRICE = step("price", "expression", expression="{total: inputs.total}")
 
 @dataclass
 class Shop:
-    node: NodeProcess
+    node: EmbeddedNode
     client: SyncClient
     sink: Ledger
 
@@ -68,7 +68,11 @@ class Shop:
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     folder = tmp_path_factory.mktemp("breakpoints")
-    with ledger() as sink, node(folder / "n", *node_options(folder)) as running, running.client() as client:
+    with (
+        ledger() as sink,
+        embedded_node(folder / "n", *node_options(folder)) as running,
+        running.client() as client,
+    ):
         yield Shop(running, client, sink)
 
 

@@ -21,6 +21,7 @@ from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.state import decode_execution
 from tests.cluster_process import running_cluster
+from tests.embedded_cluster import embedded_cluster
 from tests.features.bundles.planted import Planted, forms_of
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.unit.bundles.stepping import step_through
@@ -92,8 +93,8 @@ EVERYWHERE = flow(
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     options = (*node_options(tmp_path_factory.mktemp("keys")), "--load", "tests.features.bundles.steps")
-    folder, voters = tmp_path_factory.mktemp("bundles"), 3 if IS_SOAK else 1
-    with running_cluster(folder, voters=voters, workers=1, options=options) as formed:
+    start = running_cluster if IS_SOAK else embedded_cluster
+    with start(tmp_path_factory.mktemp("bundles"), workers=1, options=options) as formed:
         Person(formed.nodes["w0"], X_Thaiyyal_Tenant="sealed").post("/v1/encryption/data-keys")
         yield formed
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -19,6 +17,7 @@ from typing import Any
 import pytest
 
 from tests.cluster_process import Cluster
+from tests.embedded_node import run_cli
 from tests.waiting import eventually
 from thaiyyal.answers import ExecutionFailed
 from thaiyyal.client import SyncClient
@@ -26,12 +25,6 @@ from thaiyyal.errors import ApiError
 
 STEP = 'from thaiyyal import step_type\n\n@step_type("{}", effect="read")\ndef step():\n    return 1\n'
 Json = dict[str, Any]
-
-
-def command(arguments: list[str]) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "cli.main", *arguments], capture_output=True, text=True, check=False
-    )
 
 
 class Counting(BaseHTTPRequestHandler):
@@ -64,7 +57,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Clus
     lost = {"base_url": url, "headers": {"X-Key": "{{ secrets.LOST }}"}}
     (folder / "clients.json").write_text(json.dumps({"shop": shop, "lost": lost}))
     key = folder / "key"
-    key.write_text(command(["encryption", "new-key"]).stdout)
+    key.write_text(run_cli("encryption", "new-key").stdout)
     key.chmod(0o600)
     path = os.pathsep.join([str(folder), os.environ.get("PYTHONPATH", "")])
     nodes = Cluster(folder, options=("--slots", "1"), env={"PYTHONPATH": path})
@@ -298,8 +291,8 @@ def test_the_command_says_each_obstacle_with_its_line(cluster: Cluster, tmp_path
     file.write_text(
         "language: 2\nnodes:\n- id: a\n  type: number\n  data: {value: 1}\n  policy: {queue: gpu}\n"
     )
-    assert command(["validate", str(file)]).returncode == 0
-    result = command(["validate", "--cluster", "-n", cluster.nodes["v0"].address, str(file)])
+    assert run_cli("validate", str(file)).returncode == 0
+    result = run_cli("validate", "--cluster", "-n", cluster.nodes["v0"].address, str(file))
     assert result.returncode == 1
     told = " ".join(result.stdout.split())
     assert ":6:19: nodes[0].policy.queue: no live worker takes the queue gpu. Start one with" in told

@@ -12,10 +12,10 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests import forks
-from tests.cluster_process import running_cluster
 from tests.door_rig import one_step, put_rules, run
+from tests.embedded_cluster import embedded_cluster
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.connections.rig import cli, echoing, key_file
-from tests.node_process import node, run_cli
 from tests.terminal import Screen
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
@@ -42,7 +42,7 @@ def cluster(tmp_path_factory, echo):
         "--http-clients",
         str(folder / "clients.json"),
     ]
-    with running_cluster(folder, voters=1, options=options) as running:
+    with embedded_cluster(folder, options=options) as running:
         running.add("w0", options=["--labels", "place=far"])
         running.wait_formed(voters=1, up=2)
         yield running
@@ -226,19 +226,22 @@ def test_whoever_has_to_agree_sees_the_fields_without_the_secrets(voter, client,
 
 def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_secrets(tmp_path, echo):
     options = ("--slots", "1", "--allow-http")
-    with node(tmp_path / "old", *options) as old, old.client() as client:
+    with embedded_node(tmp_path / "old", *options) as old, old.client() as client:
         keep(client, "shop", echo)
         with pytest.raises(ApiError, match="encryption new-key"):
             client.connections.set("shop", {"token": "long-lived"})
-    with node(tmp_path / "old", *options, *key_file(tmp_path / "key")) as old, old.client() as client:
+    with (
+        embedded_node(tmp_path / "old", *options, *key_file(tmp_path / "key")) as old,
+        old.client() as client,
+    ):
         client.connections.set("shop", {"token": "long-lived"})
     both = key_file(tmp_path / "key", (tmp_path / "key").read_text())
-    with node(tmp_path / "old", *options, *both) as old:
+    with embedded_node(tmp_path / "old", *options, *both) as old:
         assert old.request("POST", "/v1/encryption/rewrap")["rewrapped"] == 1
         assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
     (tmp_path / "key").write_text((tmp_path / "key").read_text().splitlines()[0])
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
-    with node(tmp_path / "new", *options, *both) as new, new.client() as client:
+    with embedded_node(tmp_path / "new", *options, *both) as new, new.client() as client:
         eventually(lambda: client.connections.test("shop").ok, what="a test that passes")
         assert echo.logins[-1] == "Bearer long-lived"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,9 +14,8 @@ import pytest
 from node.coordinator.state.access import QUOTA_ADMITS, QUOTA_RUNS, Quota
 from node.errors import Conflict, Unavailable
 from node.features.access.leader import Admitting
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.level2_rig import level2
-from tests.node_process import NodeProcess, run_cli
-from tests.node_process import node as started
 from tests.waiting import until
 from thaiyyal.answers import ExecutionFailed
 from workflow.resources import GIB
@@ -31,8 +31,8 @@ HUGE = {
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with started(
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    with embedded_node(
         tmp_path_factory.mktemp("asking") / "n", "--load", "tests.features.cost.metering_steps"
     ) as it:
         yield it
@@ -42,7 +42,7 @@ def flow(**steps: dict[str, Any]) -> dict[str, Any]:
     return {"language": 2, "nodes": [{"id": id, **step} for id, step in steps.items()]}
 
 
-def test_meters_are_shown_by_execution_step_and_event_and_only_there(node: NodeProcess) -> None:
+def test_meters_are_shown_by_execution_step_and_event_and_only_there(node: EmbeddedNode) -> None:
     steps = flow(
         plain={"type": "t.buy", "data": {"bought": {"llm_tokens": 1800, "pages": 0.25}, "times": 2}},
         awaits={"type": "t.buy_and_wait", "data": {"times": 3}},
@@ -64,7 +64,7 @@ def test_meters_are_shown_by_execution_step_and_event_and_only_there(node: NodeP
     assert "meters" not in json.dumps(node.request("GET", "/v1/usage"))
 
 
-def test_attempts_that_fail_have_paid_too(node: NodeProcess) -> None:
+def test_attempts_that_fail_have_paid_too(node: EmbeddedNode) -> None:
     retry = {"max_attempts": 3, "initial_interval_s": 0}
     step = {"type": "t.buy", "data": {"bought": {"pages": 2}, "fails": True}, "policy": {"retry": retry}}
     with node.client() as client:
@@ -76,7 +76,7 @@ def test_attempts_that_fail_have_paid_too(node: NodeProcess) -> None:
 
 
 async def test_a_step_beyond_every_member_is_registered_with_a_warning(
-    node: NodeProcess, tmp_path: Path
+    node: EmbeddedNode, tmp_path: Path
 ) -> None:
     def check() -> Any:
         return node.request("POST", "/v1/workflows:validate", {"workflow": HUGE, "cluster": True})
@@ -85,13 +85,13 @@ async def test_a_step_beyond_every_member_is_registered_with_a_warning(
     assert [each["path"] for each in check()["warnings"]] == ["nodes[0].policy.resources.memory"]
     assert (check()["valid"], check()["obstacles"]) == (True, [])
     (tmp_path / "huge.json").write_text(json.dumps(HUGE))
-    done = run_cli("workflows", "register", str(tmp_path / "huge.json"), node=node)
+    done = await asyncio.to_thread(run_cli, "workflows", "register", str(tmp_path / "huge.json"), node=node)
     assert done.returncode == 0
     assert "warning: step 'show' needs 9 TiB; the largest node has" in done.stderr
     assert "warnings" not in node.request("GET", "/v1/workflows/huge")
 
 
-def quota_after(node: NodeProcess, tenant: str, body: dict[str, Any]) -> dict[str, Any]:
+def quota_after(node: EmbeddedNode, tenant: str, body: dict[str, Any]) -> dict[str, Any]:
     answer = node.request("PUT", f"/v1/access/quotas/{tenant}", body)
     listed = [each for each in node.request("GET", "/v1/access/quotas")["quotas"] if each["tenant"] == tenant]
     limits = {name: value for name, value in answer.items() if value is not None and name != "tenant"}
@@ -99,7 +99,7 @@ def quota_after(node: NodeProcess, tenant: str, body: dict[str, Any]) -> dict[st
     return limits
 
 
-def test_a_client_that_does_not_know_the_new_limits_leaves_them_alone(node: NodeProcess) -> None:
+def test_a_client_that_does_not_know_the_new_limits_leaves_them_alone(node: EmbeddedNode) -> None:
     runs = {"millicpu_max": 4000, "memory_bytes_max": GIB, "share": 2.0}
     assert quota_after(node, "a", {"tasks_queued_max": 5}) == {"tasks_queued_max": 5}
     assert quota_after(node, "a", runs) == {"tasks_queued_max": 5, **runs}
@@ -113,14 +113,14 @@ def test_a_client_that_does_not_know_the_new_limits_leaves_them_alone(node: Node
 @pytest.mark.parametrize(
     "body", [{"share": 0}, {"share": 1001}, {"millicpu_max": 40}, {"memory_bytes_max": 200}]
 )
-def test_limits_out_of_bounds_are_refused(node: NodeProcess, body: dict[str, Any]) -> None:
+def test_limits_out_of_bounds_are_refused(node: EmbeddedNode, body: dict[str, Any]) -> None:
     with pytest.raises(HTTPError) as raised:
         node.request("PUT", "/v1/access/quotas/b", body)
     with raised.value as problem:
         assert json.load(problem)["problems"][0]["path"] in body
 
 
-def test_the_command_sets_shows_and_takes_away(node: NodeProcess) -> None:
+def test_the_command_sets_shows_and_takes_away(node: EmbeddedNode) -> None:
     def row(*options: str) -> list[str]:
         done = run_cli("access", "quota", "shop", *options, node=node)
         assert done.returncode == 0, done.stderr

@@ -12,8 +12,8 @@ import pytest
 
 from tests.cluster_process import running_cluster
 from tests.decisions_rig import ask, deciding
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.test_goals_and_saved_on_a_node import Person, workflow
-from tests.node_process import node, run_cli
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
@@ -32,7 +32,7 @@ WAITS_AND_BUYS = {
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
-    with node(tmp_path_factory.mktemp("budgets") / "n", "--slots", "1", *LOAD) as running:
+    with embedded_node(tmp_path_factory.mktemp("budgets") / "n", *LOAD) as running:
         unpriced = running.request("PUT", f"{BUDGETS}/early:day", {"amount": "1"})
         assert (unpriced["state"], unpriced["spent"], unpriced["currency"]) == ("unpriced", None, None)
         running.request("PUT", "/v1/cost/prices", PRICES)

@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.node_process import NodeProcess, node
+from tests.embedded_node import EmbeddedNode, embedded_node
 from thaiyyal import ApiError, SyncClient
 from thaiyyal.cost import as_json
 
@@ -23,13 +23,13 @@ PRICES = {
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with node(tmp_path_factory.mktemp("client") / "data", "--slots", "1") as running:
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    with embedded_node(tmp_path_factory.mktemp("client") / "data") as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def client(served: NodeProcess) -> Iterator[SyncClient]:
+def client(served: EmbeddedNode) -> Iterator[SyncClient]:
     with served.client() as client:
         client.cost.set_prices(PRICES)
         client.register_workflow(NUMBER, workflow_id="order")

@@ -11,8 +11,8 @@ import pytest
 
 from node.coordinator.state.journal import measured
 from node.coordinator.state.usage import encode_usage
+from tests.embedded_node import run_cli
 from tests.features.cost import metering_steps
-from tests.node_process import run_cli
 from tests.process import test_hosts
 from tests.walls import needs_walls
 from thaiyyal import StepFailed

@@ -14,8 +14,8 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.cost import metering_steps
-from tests.node_process import node, run_cli
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
@@ -61,7 +61,7 @@ class Person:
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
     options = ("--slots", "2", "--labels", f"class={FORMULA}", "--load", metering_steps.__name__)
-    with node(tmp_path_factory.mktemp("reports") / "n", *options) as running:
+    with embedded_node(tmp_path_factory.mktemp("reports") / "n", *options) as running:
         eventually(lambda: running.request("GET", "/v1/cost")["unpriced"]["nodes"], what="nodes count")
         with pytest.raises(HTTPError, match="409"):
             running.request("GET", "/v1/cost/export")

@@ -9,8 +9,8 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.hands import wait_fresh
-from tests.node_process import node, run_cli
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(120)
@@ -30,7 +30,7 @@ TRAIN = {"language": 2, "nodes": [SIZED | {"policy": {"resources": {"cpu": 0.5, 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
-    with node(tmp_path_factory.mktemp("sizes") / "n", "--slots", "1") as running:
+    with embedded_node(tmp_path_factory.mktemp("sizes") / "n") as running:
         with running.client() as client:
             client.register_workflow(ORDER, workflow_id="order")
             client.register_workflow(TRAIN, workflow_id="train")

@@ -14,7 +14,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.node_process import NodeProcess, node, run_cli
+from tests.embedded_node import run_cli
+from tests.node_process import NodeProcess, node
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -9,8 +9,8 @@ import jsonschema
 import pytest
 
 from cli.main import main
+from tests.embedded_node import embedded_node
 from tests.marked import Person, Refused, flow, node_options, step
-from tests.node_process import node
 from tests.process.test_sealing import found_in_files
 from tests.waiting import eventually
 
@@ -30,7 +30,9 @@ HISTORY_MAX = 20
 @pytest.fixture(scope="module")
 def admin(tmp_path_factory):
     folder = tmp_path_factory.mktemp("erasure")
-    with node(folder / "n", *node_options(folder), "--limit", f"history_keep_max={HISTORY_MAX}") as running:
+    with embedded_node(
+        folder / "n", *node_options(folder), "--limit", f"history_keep_max={HISTORY_MAX}"
+    ) as running:
         yield Person(running)
 
 

@@ -3,7 +3,7 @@
 import jsonschema
 import pytest
 
-from tests.cluster_process import running_cluster
+from tests.embedded_cluster import embedded_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 
 pytestmark = pytest.mark.timeout(240)
@@ -24,7 +24,7 @@ def order(discount="item - inputs.voucher", **more):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     options = node_options(tmp_path_factory.mktemp("keys"))
-    with running_cluster(tmp_path_factory.mktemp("forks"), voters=1, workers=1, options=options) as formed:
+    with embedded_cluster(tmp_path_factory.mktemp("forks"), workers=1, options=options) as formed:
         Person(formed.nodes["w0"], X_Thaiyyal_Tenant="sealed").post("/v1/encryption/data-keys")
         yield formed
 

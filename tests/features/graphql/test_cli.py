@@ -17,7 +17,8 @@ import pytest
 from cli.graphql_files import read_document
 from cli.main import main
 from tests import forks
-from tests.node_process import ROOT, NodeProcess, node
+from tests.embedded_node import EmbeddedNode, embedded_node
+from tests.node_process import ROOT
 
 ECHO = {
     "language": 2,
@@ -42,8 +43,8 @@ Command = Callable[..., Result]
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with node(tmp_path_factory.mktemp("graphql") / "data") as process:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    with embedded_node(tmp_path_factory.mktemp("graphql") / "data") as process:
         with process.client() as client:
             client.register_workflow(ECHO, workflow_id="4711")
         yield process
@@ -51,7 +52,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 @pytest.fixture
 def command(
-    running: NodeProcess, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    running: EmbeddedNode, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> Command:
     """Run `thaiyyal-node ARGUMENTS` in this process, in a folder that has one.graphql."""
     monkeypatch.setenv("THAIYYAL_NODE", running.address)
@@ -125,7 +126,7 @@ def test_the_schema_is_printed_as_a_file_has_it(command: Command) -> None:
 
 
 def test_a_subscription_prints_a_line_for_each_message_until_it_completes(
-    command: Command, running: NodeProcess
+    command: Command, running: EmbeddedNode
 ) -> None:
     document = "subscription($id: ID!) { events(execution: $id) { seq } }"
     with running.client() as client:
@@ -142,7 +143,7 @@ def test_a_subscription_prints_a_line_for_each_message_until_it_completes(
 
 
 def test_a_subscription_prints_at_once_and_ends_quietly_by_ctrl_c(
-    running: NodeProcess, tmp_path: Path
+    running: EmbeddedNode, tmp_path: Path
 ) -> None:
     words = [*forks.AS_SCRIPT, "graphql", "subscription { changes { missed } }", "--node", running.address]
     read, write = os.pipe()
@@ -227,7 +228,7 @@ def test_the_id_of_a_plain_file_is_the_hash_of_its_bytes(tmp_path: Path, text: s
 
 
 def test_a_mutation_that_others_have_to_agree_to_names_its_request(
-    command: Command, running: NodeProcess, monkeypatch: pytest.MonkeyPatch
+    command: Command, running: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rule = """@id("starts") @agree("1 of role:admin")
         forbid (principal, action == Action::"executions:start", resource == Workflow::"payout")

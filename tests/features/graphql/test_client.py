@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from tests.node_process import NodeProcess, node
+from tests.embedded_node import EmbeddedNode, embedded_node
 from thaiyyal import ApiError, Client, GraphQLError, SyncClient, Unreachable, WaitsForAgreement
 from thaiyyal.client import RetrySettings
 from thaiyyal.graphql import KEYED
@@ -31,15 +31,15 @@ CHANGES = "subscription { changes { executions { id } } }"
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with node(tmp_path_factory.mktemp("graphql") / "data") as process:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    with embedded_node(tmp_path_factory.mktemp("graphql") / "data") as process:
         with process.client() as client:
             client.register_workflow(WAITS, workflow_id="order")
         yield process
 
 
 @pytest.fixture
-def client(running: NodeProcess) -> Iterator[SyncClient]:
+def client(running: EmbeddedNode) -> Iterator[SyncClient]:
     with running.client() as client:
         yield client
 
@@ -88,7 +88,7 @@ def test_an_answer_of_which_nothing_is_there_is_raised(client: SyncClient) -> No
 
 
 def test_a_token_for_documents_runs_those_that_are_kept_and_nothing_else(
-    running: NodeProcess, client: SyncClient
+    running: EmbeddedNode, client: SyncClient
 ) -> None:
     text = '{ workflow(id: "order") { id } }\n'
     assert client.access.put_document(text, dry_run=True).id not in {
@@ -119,7 +119,7 @@ def test_a_mutation_is_never_sent_as_a_stream(client: SyncClient) -> None:
 
 
 async def test_a_subscription_goes_on_at_another_address_without_a_gap_or_a_repeat(
-    running: NodeProcess,
+    running: EmbeddedNode,
 ) -> None:
     async with Client(running.address) as direct:
         token = (await direct.access.create_token("reader")).text
@@ -145,7 +145,7 @@ async def test_a_subscription_goes_on_at_another_address_without_a_gap_or_a_repe
 
 
 @asynccontextmanager
-async def relay(running: NodeProcess) -> AsyncIterator[tuple[str, Any]]:
+async def relay(running: EmbeddedNode) -> AsyncIterator[tuple[str, Any]]:
     """Another address of the node, and what makes it die."""
     writers: list[asyncio.StreamWriter] = []
 

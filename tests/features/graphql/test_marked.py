@@ -6,9 +6,9 @@ import contextlib
 
 import aiohttp
 
+from tests.embedded_node import embedded_node
 from tests.features.graphql.hands import Hands
 from tests.marked import flow, node_options, step
-from tests.node_process import node
 
 ANN = "plugh-subscribed@example.org"
 MARKED = flow(
@@ -20,7 +20,7 @@ WALL = "subscription { changes { executions { inputs } } }"
 
 
 async def test_each_subscriber_has_its_own_masks_and_its_own_record_of_what_it_has_seen(tmp_path) -> None:
-    with node(tmp_path / "data", *node_options(tmp_path)) as running:
+    with embedded_node(tmp_path / "data", *node_options(tmp_path)) as running:
         async with aiohttp.ClientSession() as http, contextlib.AsyncExitStack() as stack:
             me = Hands(http, running)
             await me.register("marked", MARKED)

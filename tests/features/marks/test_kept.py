@@ -9,17 +9,18 @@ from unittest.mock import ANY
 
 import pytest
 
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.marks_rig import options, person, register, step
-from tests.node_process import ROOT, NodeProcess, node, run_cli
+from tests.node_process import ROOT
 from thaiyyal.client import ApiError
 
 pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
     folder = tmp_path_factory.mktemp("marks")
-    with node(folder / "n", *options(folder)) as running:
+    with embedded_node(folder / "n", *options(folder)) as running:
         register(running, "notify", step("send", "http", url="https://mail.example.org/{{ inputs.to }}"))
         register(
             running,
@@ -33,7 +34,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield running
 
 
-def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: NodeProcess) -> None:
+def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: EmbeddedNode) -> None:
     nodes = [{"id": "a", "type": "expression", "data": {"expression": "context.iban + context.email"}}]
     served.request("POST", "/v1/workflows", {"id": "original", "workflow": {"nodes": nodes, "edges": []}})
     with served.client() as client:
@@ -43,7 +44,7 @@ def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: NodePro
     assert list(marks.warnings) == ["no step reads the input 'ibn'; did you mean 'iban'?"]
 
 
-def test_an_editors_class_is_no_mark_beside_kept_ones(served: NodeProcess) -> None:
+def test_an_editors_class_is_no_mark_beside_kept_ones(served: EmbeddedNode) -> None:
     steps = (
         step("go", "wait_signal", "wide", name="go"),
         step("a", "expression", "wide", expression="input.payload"),
@@ -57,7 +58,7 @@ def test_an_editors_class_is_no_mark_beside_kept_ones(served: NodeProcess) -> No
     assert person(served, "operator")("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 5
 
 
-def test_the_way_has_kept_marks_and_follows_sub_workflows(served: NodeProcess) -> None:
+def test_the_way_has_kept_marks_and_follows_sub_workflows(served: EmbeddedNode) -> None:
     marked = run_cli(
         "data", "mark", "refund", "--subject", "inputs.email", "--class", "iban=payment", node=served
     )
@@ -92,7 +93,7 @@ def test_the_way_has_kept_marks_and_follows_sub_workflows(served: NodeProcess) -
                 gone("refund")
 
 
-def test_a_workflow_that_starts_itself_is_followed_once(served: NodeProcess) -> None:
+def test_a_workflow_that_starts_itself_is_followed_once(served: EmbeddedNode) -> None:
     register(served, "again", step("a", "sub_workflow", workflow_id="again", inputs={"x": "{{ inputs.x }}"}))
     with served.client() as client:
         assert "there is no subject" in client.marks.put("again", inputs={"x": "health"}).warnings[0]
@@ -114,7 +115,7 @@ def test_a_workflow_that_starts_itself_is_followed_once(served: NodeProcess) -> 
         ({"steps": {f"{n:0200}": "health" for n in range(100)}}, "marks_bytes_max"),
     ],
 )
-def test_marks_that_do_not_fit_are_refused(served: NodeProcess, marks: dict[str, Any], said: str) -> None:
+def test_marks_that_do_not_fit_are_refused(served: EmbeddedNode, marks: dict[str, Any], said: str) -> None:
     with served.client() as client, pytest.raises(ApiError, match=said):
         client.marks.put("refund", **marks)
 
@@ -129,7 +130,7 @@ def originals() -> list[dict[str, Any]]:
 
 
 def test_saved_files_of_the_original_give_the_same_to_an_admin_and_masks_to_others(
-    served: NodeProcess,
+    served: EmbeddedNode,
 ) -> None:
     operator = person(served, "operator")
     cases = originals()
@@ -155,7 +156,7 @@ def test_saved_files_of_the_original_give_the_same_to_an_admin_and_masks_to_othe
     assert (done.sealed, done.unchanged) == (1, 2)
 
 
-def test_kept_marks_count_for_a_file_that_is_sent_along_under_their_id(served: NodeProcess) -> None:
+def test_kept_marks_count_for_a_file_that_is_sent_along_under_their_id(served: EmbeddedNode) -> None:
     file = {**originals()[0]["workflow"], "workflow_id": "order"}
     start = {"workflow": file, "inputs": {"max": 5, "email": "ann@example.org"}, "wait_s": 20}
     before, author = served.request("POST", "/v1/executions", start), person(served, "author")
@@ -172,7 +173,7 @@ def test_kept_marks_count_for_a_file_that_is_sent_along_under_their_id(served: N
     assert author("POST", "/api/v1/workflow/execute", file)["results"]["final_output"] == "[health]"
 
 
-def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: NodeProcess) -> None:
+def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: EmbeddedNode) -> None:
     names = [f"c{number}" for number in range(8)]
     with served.client() as client:
         for name in names:
@@ -189,7 +190,7 @@ def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: Node
     assert served.request("GET", "/v1/workflows/nine")["version"] == 1
 
 
-def test_an_older_version_runs_with_its_class_beside_eight_that_are_kept(served: NodeProcess) -> None:
+def test_an_older_version_runs_with_its_class_beside_eight_that_are_kept(served: EmbeddedNode) -> None:
     names = [f"c{number}" for number in range(8)]
     old, new = (step("echo", "expression", *name, expression="inputs.who") for name in (["health"], []))
     register(served, "older", old)
@@ -205,7 +206,7 @@ def test_an_older_version_runs_with_its_class_beside_eight_that_are_kept(served:
     assert (view["final_output"], seen["final_output"]) == ("eve", f"[{', '.join(names)}, health]")
 
 
-def test_the_way_goes_by_labels_and_through_both_versions_of_a_release(served: NodeProcess) -> None:
+def test_the_way_goes_by_labels_and_through_both_versions_of_a_release(served: EmbeddedNode) -> None:
     for name in ("old", "new"):
         send = step(name, "http", url=f"https://{name}.example/{{{{ inputs.to }}}}")
         drawn = {"language": 2, "nodes": [send]}

@@ -15,8 +15,8 @@ from urllib.error import HTTPError
 import pytest
 
 from tests.cluster_process import running_cluster
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.marks_rig import options, person, register, run, step
-from tests.node_process import NodeProcess, node, run_cli
 from tests.process.test_sealing import found_in_files
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
@@ -29,17 +29,19 @@ ECHO = step("echo", "expression", expression="inputs.who")
 
 
 @pytest.fixture(scope="module", params=[(), ("--encrypt-payloads",)][: 1 + IS_SOAK])
-def served(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def served(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[EmbeddedNode]:
     folder = tmp_path_factory.mktemp("reseal")
-    with node(folder / "n", *options(folder), *request.param) as running:
+    with embedded_node(folder / "n", *options(folder), *request.param) as running:
         yield running
 
 
-def get(node: NodeProcess, id: str, more: str = "?wait_s=20") -> Any:
+def get(node: EmbeddedNode, id: str, more: str = "?wait_s=20") -> Any:
     return node.request("GET", f"/v1/executions/{id}{more}")
 
 
-def run_everything(node: NodeProcess) -> list[str]:
+def run_everything(node: EmbeddedNode) -> list[str]:
     """One that fails with WHO in every kind of value, its child, and a fork of it."""
     register(node, "inner", ECHO)
     register(
@@ -71,7 +73,7 @@ def run_everything(node: NodeProcess) -> list[str]:
     return [id, fork, node.request("GET", "/v1/executions?workflow=inner")["executions"][0]["id"]]
 
 
-def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: NodeProcess) -> None:
+def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: EmbeddedNode) -> None:
     ids, viewer = run_everything(served), person(served, "viewer")
     paths = [f"/v1/executions/{id}{more}" for id in ids for more in ("?steps=1", "/history", "/definition")]
     paths.append(f"/v1/executions/{ids[0]}/questions/boss")
@@ -98,7 +100,7 @@ def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: NodeProcess)
     eventually(lambda: WHO not in json.dumps([served.request("GET", path) for path in paths]), what="erased")
 
 
-def test_a_retry_goes_on_at_the_item_that_has_failed(served: NodeProcess, tmp_path: Path) -> None:
+def test_a_retry_goes_on_at_the_item_that_has_failed(served: EmbeddedNode, tmp_path: Path) -> None:
     body = step(
         "try", "fails_at_first", file=f"{tmp_path}/{{{{ index }}}}", times="{{ index }}", value="{{ item }}"
     )
@@ -120,7 +122,7 @@ def test_a_retry_goes_on_at_the_item_that_has_failed(served: NodeProcess, tmp_pa
     assert (tmp_path / "0").read_bytes() == once
 
 
-def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: NodeProcess) -> None:
+def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: EmbeddedNode) -> None:
     each, body = (
         step("each", "for_each", items="{{ [1] }}"),
         step("pay", "expression", "wages", expression="7"),
@@ -136,7 +138,7 @@ def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: N
         assert client.marks.reseal("wages").unchanged == 1
 
 
-def test_items_and_their_sub_workflows_get_their_subjects(served: NodeProcess) -> None:
+def test_items_and_their_sub_workflows_get_their_subjects(served: EmbeddedNode) -> None:
     register(served, "letter", ECHO)
     each = step("each", "for_each", items="{{ inputs.people }}")
     send = step("send", "sub_workflow", workflow_id="letter", inputs={"who": "{{ item.mail }}"})
@@ -154,7 +156,7 @@ def test_items_and_their_sub_workflows_get_their_subjects(served: NodeProcess) -
     assert (old.executions, old.items) == (2, 1)
 
 
-def test_more_marks_are_added_and_what_is_live_is_left_for_later(served: NodeProcess) -> None:
+def test_more_marks_are_added_and_what_is_live_is_left_for_later(served: EmbeddedNode) -> None:
     register(
         served,
         "more",
@@ -176,7 +178,7 @@ def test_more_marks_are_added_and_what_is_live_is_left_for_later(served: NodePro
     )
 
 
-def test_a_subject_is_added_where_all_values_are_sealed_already(served: NodeProcess) -> None:
+def test_a_subject_is_added_where_all_values_are_sealed_already(served: EmbeddedNode) -> None:
     register(served, "late", ECHO)
     with served.client() as client:
         client.marks.put("late", inputs={"who": "personal"})
@@ -186,7 +188,7 @@ def test_a_subject_is_added_where_all_values_are_sealed_already(served: NodeProc
         assert client.erasure.preview("ann@late.example").found.executions == 1
 
 
-def test_a_big_value_stays_while_another_execution_has_it(served: NodeProcess) -> None:
+def test_a_big_value_stays_while_another_execution_has_it(served: EmbeddedNode) -> None:
     big = "plugh41178" * 10_000
     for name in ("one", "other"):
         register(served, name, ECHO)
@@ -199,7 +201,7 @@ def test_a_big_value_stays_while_another_execution_has_it(served: NodeProcess) -
     eventually(lambda: not found_in_files(served.data_dir, big[:100]), what="its file to go")
 
 
-def test_a_class_has_its_time_from_the_end_of_the_execution(served: NodeProcess) -> None:
+def test_a_class_has_its_time_from_the_end_of_the_execution(served: EmbeddedNode) -> None:
     register(served, "brief", ECHO)
     id = run(served, "brief", who="ann", more="x")["id"]
     served.request("PUT", "/v1/data/classes/brief", {"keep_s": 1})
@@ -213,7 +215,7 @@ def test_a_class_has_its_time_from_the_end_of_the_execution(served: NodeProcess)
     assert get(served, id, "/definition")["inputs"]["more"] == "x"
 
 
-def test_a_retry_at_the_same_time_is_not_lost(served: NodeProcess, tmp_path: Path) -> None:
+def test_a_retry_at_the_same_time_is_not_lost(served: EmbeddedNode, tmp_path: Path) -> None:
     register(
         served,
         "race",
@@ -252,7 +254,7 @@ def test_through_a_killed_leader_that_comes_back_by_a_snapshot(tmp_path: Path) -
             eventually(lambda: viewer("GET", first)["final_output"] != WHO, what="a seal", every_s=0.005)
             leader.kill()
             assert resealing.result().failed == 0
-            assert run_cli("data", "reseal", "all", node=other, timeout_s=120).returncode == 7
+            assert run_cli("data", "reseal", "all", node=other).returncode == 7
             assert found_in_files(leader.data_dir, WHO)
             leader.start()
             leader.wait_event("coordinator.history_complete")

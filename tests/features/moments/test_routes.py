@@ -12,6 +12,7 @@ import jsonschema
 import pytest
 
 from tests.cluster_process import running_cluster
+from tests.embedded_cluster import embedded_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.waiting import eventually
 
@@ -43,8 +44,8 @@ REFUND = flow(
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     options = node_options(tmp_path_factory.mktemp("keys"))
-    folder, voters = tmp_path_factory.mktemp("moments"), 3 if IS_SOAK else 1
-    with running_cluster(folder, voters=voters, workers=1, options=options) as formed:
+    start = running_cluster if IS_SOAK else embedded_cluster
+    with start(tmp_path_factory.mktemp("moments"), workers=1, options=options) as formed:
         Person(formed.nodes["w0"], X_Thaiyyal_Tenant="sealed").post("/v1/encryption/data-keys")
         yield formed
 

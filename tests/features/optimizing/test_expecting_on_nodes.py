@@ -11,9 +11,9 @@ import pytest
 from benchmarks.optimizing import ends
 from tests.cluster_load import kill
 from tests.cluster_process import running_cluster
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.test_goals_and_saved_on_a_node import Person
 from tests.ledger import Behaviour, ledger
-from tests.node_process import node, run_cli
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
@@ -33,7 +33,7 @@ def run_all(client, workflow, inputs):
 
 
 def test_the_api_the_client_graphql_and_the_commands_tell_an_expected_end(tmp_path):
-    with node(tmp_path / "n", "--slots", "1") as served, served.client() as client:
+    with embedded_node(tmp_path / "n") as served, served.client() as client:
         client.register_workflow(RESTS, workflow_id="order")
         run_all(client, "order", [{"rest": "10ms"}] * 20)
         started = client.start(workflow_id="order", inputs={"rest": "1h"})

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from node.coordinator.state.usage import decode_usage, encode_usage
 from node.features.analytics.store.shelf import INPUT_HASHES
 from node.identity.master_keys import new_key_text
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.hands import rows, wait_fresh
 from tests.features.analytics.keeper_rig import voter
 from tests.features.optimizing.rig import flow, step
 from tests.features.optimizing.shapes_rig import STEPS, TYPES, formula, get
 from tests.level2_rig import level2
-from tests.node_process import node, run_cli
 from tests.unit.coordinator.plans import done
 from tests.unit.coordinator.test_history_copy import PLAN
 from workflow.asked import digest_of
@@ -110,7 +110,7 @@ def test_hashes_reach_the_tables_and_leave_tables_and_history_when_the_workflow_
 
     (tmp_path / "key").write_text(new_key_text(os.urandom(32)))
     options = "--slots", "1", "--load", STEPS, "--master-key-file", str(tmp_path / "key")
-    with node(tmp_path / "n", *options) as served, served.client() as client:
+    with embedded_node(tmp_path / "n", *options) as served, served.client() as client:
         for id in ("order", "other"):
             client.register_workflow(ORDER, workflow_id=id)
             run(id, "ann", "bob", "ann")
@@ -159,7 +159,7 @@ def test_a_tenant_whose_values_are_sealed_has_no_hashes(tmp_path):
         str(tmp_path / "key"),
         "--encrypt-payloads",
     )
-    with node(tmp_path / "n", *options) as served, served.client() as client:
+    with embedded_node(tmp_path / "n", *options) as served, served.client() as client:
         client.register_workflow(ORDER, workflow_id="order")
         client.wait(client.start(workflow_id="order", inputs={"email": "ann"}).id)
         wait_fresh(served)

@@ -10,8 +10,8 @@ from collections import Counter
 import pytest
 
 from tests.cluster_process import running_cluster
+from tests.embedded_node import embedded_node, run_cli
 from tests.features.optimizing.rig import flow, step
-from tests.node_process import node, run_cli
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
@@ -27,7 +27,7 @@ USUAL = ["broken", "well"] * 30
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
-    with node(tmp_path_factory.mktemp("trying") / "n", *OPTIONS) as running:
+    with embedded_node(tmp_path_factory.mktemp("trying") / "n", *OPTIONS) as running:
         yield running
 
 

@@ -18,8 +18,9 @@ import pytest
 
 from node.sites import MAY_BE_CUT_OFF
 from tests.cluster_process import Cluster, running_cluster
+from tests.embedded_node import run_cli
 from tests.forks import AS_SCRIPT
-from tests.node_process import NodeProcess, run_cli
+from tests.node_process import NodeProcess
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 from thaiyyal.regions import Regions

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.cluster_process import running_cluster
-from tests.node_process import run_cli
+from tests.embedded_node import run_cli
 from tests.regions_rig import regions
 from tests.waiting import eventually
 

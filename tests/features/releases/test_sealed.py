@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.cluster_process import running_cluster
+from tests.embedded_cluster import embedded_cluster
+from tests.embedded_node import embedded_node, run_cli
 from tests.marks_rig import options
-from tests.node_process import node, run_cli
 from tests.releases_rig import calling, giving
 from thaiyyal.client import ApiError, Start
 
@@ -17,7 +17,7 @@ def test_a_customer_keeps_their_side_as_a_child_too_and_is_nowhere_readable(tmp_
         starts = [Start(workflow_id=name, inputs={"customer": f"person-{n}"}) for n in range(30)]
         return [x.final_output for x in client.batch(starts, wait_s=30)]
 
-    with node(tmp_path / "n", *options(tmp_path), *more) as served, served.client() as client:
+    with embedded_node(tmp_path / "n", *options(tmp_path), *more) as served, served.client() as client:
         marked = {} if more else MARKED
         keyed = {"concurrency": {"max": 5, "key": "inputs.customer"}}
         client.register_workflow(giving(1), workflow_id="order")
@@ -43,7 +43,7 @@ def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
         return client.run(workflow_id="order", inputs={"customer": customer}, idempotency_key=key).id
 
     with (
-        running_cluster(tmp_path, voters=1, options=("--slots", "1", *options(tmp_path))) as cluster,
+        embedded_cluster(tmp_path, options=("--slots", "1", *options(tmp_path))) as cluster,
         cluster.add("w").client() as client,  # it hands starts on
     ):
         client.register_workflow(giving(1), workflow_id="order")
@@ -68,7 +68,10 @@ def test_a_key_that_fails_counts_only_where_the_old_version_would_start(tmp_path
     cases = [({}, by_tax, 2), (by_customer, by_tax, 2), (by_customer, needs_tax, 2)]
     cases += [(by_tax, by_tax, 0), (by_tax, needs_tax, 0)]
     cases += [(by_tax | {"inputs": {"tax": {"default": 1}}}, by_tax, 2)]
-    with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as served, served.client() as client:
+    with (
+        embedded_node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as served,
+        served.client() as client,
+    ):
         for id, (old, new, refused) in zip("abcdef", cases, strict=True):
             client.register_workflow(giving(1, **old), workflow_id=id)
             client.register_workflow(giving(2, **new), workflow_id=id, hold=True)

@@ -12,8 +12,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.login import headers as login
-from tests.node_process import ROOT, NodeProcess, node
+from tests.node_process import ROOT
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -29,20 +30,20 @@ PAID: Final = {"type": "shop.order.paid", "source": "/shop", "id": "A-1", "data"
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with node(tmp_path_factory.mktemp("events") / "n", "--slots", "1") as started:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
+    with embedded_node(tmp_path_factory.mktemp("events") / "n") as started:
         step = {"id": "a", "type": "expression", "data": {"expression": "inputs.event"}}
         workflow = {"language": 2, "nodes": [step], "edges": []}
         started.request("POST", "/v1/workflows", {"id": "echo", "workflow": workflow})
         yield started
 
 
-def schedule(running: NodeProcess, name: str, **more: Any) -> None:
+def schedule(running: EmbeddedNode, name: str, **more: Any) -> None:
     body = {"workflow": "echo", "inputs": {"event": "{{ schedule.event }}"}, **more}
     running.request("PUT", f"/v1/schedules/{name}", body)
 
 
-def result(running: NodeProcess, id: str) -> Any:
+def result(running: EmbeddedNode, id: str) -> Any:
     return running.request("GET", f"/v1/executions/{id}?wait_s=30")["final_output"]
 
 
@@ -51,7 +52,7 @@ def result(running: NodeProcess, id: str) -> Any:
     reason=f"no CloudEvents SDK: npm install --prefix {PLACE.name} cloudevents in build/tools",
 )
 def test_the_javascript_sdk_starts_one_execution_by_each_event_in_both_its_forms(
-    running: NodeProcess,
+    running: EmbeddedNode,
 ) -> None:
     schedule(running, "paid", when={"event": "shop.order.paid", "source": "/shop"})
 
@@ -75,7 +76,7 @@ def test_the_javascript_sdk_starts_one_execution_by_each_event_in_both_its_forms
     assert len(running.request("GET", "/v1/schedules/paid/log")["items"]) == 2
 
 
-def send(running: NodeProcess, *events: dict[str, Any]) -> list[dict[str, Any]]:
+def send(running: EmbeddedNode, *events: dict[str, Any]) -> list[dict[str, Any]]:
     """In one batch."""
     body = json.dumps([{"specversion": "1.0", **event} for event in events]).encode()
     request = Request(
@@ -86,7 +87,7 @@ def send(running: NodeProcess, *events: dict[str, Any]) -> list[dict[str, Any]]:
         return [dict(event) for event in json.loads(answer.read())["events"]]
 
 
-def test_each_event_of_a_batch_starts_all_schedules_that_it_fits(running: NodeProcess) -> None:
+def test_each_event_of_a_batch_starts_all_schedules_that_it_fits(running: EmbeddedNode) -> None:
     schedule(running, "any", when={"event": "stock.low"})
     schedule(running, "ours", when={"event": "stock.low", "source": "/ours"})
     low = {"type": "stock.low", "source": "/ours", "id": "1"}
@@ -96,7 +97,7 @@ def test_each_event_of_a_batch_starts_all_schedules_that_it_fits(running: NodePr
     assert [run["repeated"] for run in events[3]["schedules"]] == [True, True]
 
 
-def test_a_schedule_that_cannot_start_keeps_no_other_from_it(running: NodeProcess) -> None:
+def test_a_schedule_that_cannot_start_keeps_no_other_from_it(running: EmbeddedNode) -> None:
     schedule(running, "narrow", when={"event": "order"}, inputs={"event": "{{ schedule.event.data.number }}"})
     schedule(running, "wide", when={"event": "order"})
     [event] = send(running, {"type": "order", "source": "/", "id": "1", "data": {"nr": 5}})
@@ -110,7 +111,7 @@ def test_a_schedule_that_cannot_start_keeps_no_other_from_it(running: NodeProces
     assert result(running, run["id"]) == 5
 
 
-def test_what_is_no_event_is_refused_with_its_place_and_starts_nothing(running: NodeProcess) -> None:
+def test_what_is_no_event_is_refused_with_its_place_and_starts_nothing(running: EmbeddedNode) -> None:
     schedule(running, "whole", when={"event": "whole"})
     whole = {"type": "whole", "source": "/", "id": "1"}
     with pytest.raises(HTTPError) as refused:
@@ -122,7 +123,7 @@ def test_what_is_no_event_is_refused_with_its_place_and_starts_nothing(running: 
     assert running.request("GET", "/v1/schedules/whole/log")["items"] == []
 
 
-def test_a_request_that_would_start_too_much_starts_nothing(running: NodeProcess) -> None:
+def test_a_request_that_would_start_too_much_starts_nothing(running: EmbeddedNode) -> None:
     for number in range(11):
         schedule(running, f"few-{number}", when={"event": "few"})
     events = [{"type": "few", "source": "/", "id": str(number)} for number in range(91)]
@@ -134,7 +135,7 @@ def test_a_request_that_would_start_too_much_starts_nothing(running: NodeProcess
     assert len(send(running, *events[:90])) == 90
 
 
-def test_an_event_that_starts_more_than_travels_together_starts_all(running: NodeProcess) -> None:
+def test_an_event_that_starts_more_than_travels_together_starts_all(running: EmbeddedNode) -> None:
     for number in range(101):
         schedule(running, f"many-{number}", when={"event": "many"})
     [event] = send(running, {"type": "many", "source": "/", "id": "1"})

@@ -1,4 +1,7 @@
-"""Web hooks on three real nodes, with all values sealed: what GitHub, Stripe and Slack send to a schedule's address."""
+"""Webhooks from GitHub, Stripe and Slack, sent to a node that is not the leader, with all values encrypted.
+
+The cluster runs in the test process. With `THAIYYAL_SOAK=1` it consists of three voter processes.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
@@ -19,6 +23,7 @@ import pytest
 from node.features.schedules.definition import DefinitionInvalid, definition_of
 from node.identity.master_keys import new_key_text
 from tests.cluster_process import Cluster, running_cluster
+from tests.embedded_cluster import embedded_cluster
 from tests.login import headers as login
 from tests.node_process import NodeProcess
 from tests.otlp import Receiver, receiver
@@ -29,6 +34,7 @@ from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 TENANT = "shop"
 _nobody = build_opener()
 _numbers = count()
@@ -69,7 +75,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, collector: Receiver) -> It
     sealing = ("--encrypt-payloads", "--master-key-file", str(key))
     tracing = ("--otlp", collector.address, "--trace-sample", "0")
     options = ("--slots", "1", "--limit", "clients_waiting_min=1", *sealing, *tracing)
-    with running_cluster(tmp_path_factory.mktemp("hooks"), options=options) as formed:
+    start = running_cluster if IS_SOAK else partial(embedded_cluster, workers=1)
+    with start(tmp_path_factory.mktemp("hooks"), options=options) as formed:
         for name, expression in EXPRESSIONS.items():
             step = {"id": "a", "type": "expression", "data": {"expression": expression}}
             register(formed, name, step)
@@ -408,6 +415,7 @@ def test_a_full_queue_asks_to_send_again(cluster: Cluster) -> None:
 # ---- what is left behind -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.skipif(not IS_SOAK, reason="needs three voters: THAIYYAL_SOAK=1")
 def test_deliveries_that_a_dying_leader_took_or_lost_count_once_when_they_are_repeated(
     cluster: Cluster,
 ) -> None:
@@ -458,7 +466,7 @@ def test_neither_addresses_nor_what_was_sent_can_be_found_on_a_node(
     assert key not in str(spans)
     [run] = eventually(lambda: collector.named("execution body"), what="the execution's span")
     assert run.trace_id == traced["Traceparent"][3:35]
-    for node in cluster.alive():
+    for node in reversed(cluster.alive()):
         assert key not in send(f"{node.address}/metrics", None, login(node.address), "GET").body.decode()
         node.stop()
     assert found_in_files(cluster.directory, marker) == []

@@ -4,44 +4,39 @@ from __future__ import annotations
 
 import json
 import time
-from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
 import pytest
 
-from tests.node_process import NodeProcess, node
+from tests.embedded_node import Tenant
 
 
-@pytest.mark.timeout(60)
-def test_a_repeated_request_starts_one_run_though_its_inputs_have_the_time_in_them(tmp_path: Path) -> None:
-    with node(tmp_path / "n", "--slots", "1") as running:
-        workflow = {"nodes": [{"id": "a", "type": "text_input", "data": {"text": "hi"}}], "edges": []}
-        running.request("POST", "/v1/workflows", {"id": "report", "workflow": workflow})
-        body = {"workflow": "report", "when": {"cron": "0 2 * * *"}, "inputs": {"day": "{{ schedule.time }}"}}
-        for name in ("nightly", "weekly"):
-            running.request("PUT", f"/v1/schedules/{name}", body)
-        first = running.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
-        time.sleep(0.01)  # times have thousandths of a second
-        again = running.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
-        assert first["id"] == again["id"]
-        status, why = refusal(running, "POST", "/v1/schedules/weekly/run", {"key": "k"})
-        assert (status, first["id"] in why) == (422, True)
+def test_a_repeated_request_starts_one_run_though_its_inputs_have_the_time_in_them(tenant: Tenant) -> None:
+    workflow = {"nodes": [{"id": "a", "type": "text_input", "data": {"text": "hi"}}], "edges": []}
+    tenant.request("POST", "/v1/workflows", {"id": "report", "workflow": workflow})
+    body = {"workflow": "report", "when": {"cron": "0 2 * * *"}, "inputs": {"day": "{{ schedule.time }}"}}
+    for name in ("nightly", "weekly"):
+        tenant.request("PUT", f"/v1/schedules/{name}", body)
+    first = tenant.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
+    time.sleep(0.01)  # times have thousandths of a second
+    again = tenant.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
+    assert first["id"] == again["id"]
+    status, why = refusal(tenant, "POST", "/v1/schedules/weekly/run", {"key": "k"})
+    assert (status, first["id"] in why) == (422, True)
 
 
-def refusal(running: NodeProcess, *request: Any) -> tuple[int, str]:
+def refusal(tenant: Tenant, *request: Any) -> tuple[int, str]:
     with pytest.raises(HTTPError) as refused:
-        running.request(*request)
+        tenant.request(*request)
     with refused.value as answer:
         return answer.code, json.loads(answer.read())["detail"]
 
 
-@pytest.mark.timeout(60)
-def test_a_schedule_takes_no_file_that_is_gone_before_it_is_due(tmp_path: Path) -> None:
-    with node(tmp_path / "n", "--slots", "1") as running:
-        workflow = {"nodes": [{"id": "a", "type": "text_input", "data": {"text": "hi"}}], "edges": []}
-        running.request("POST", "/v1/workflows", {"id": "report", "workflow": workflow})
-        inputs = {"logo": {"$payload": "5d" * 32}}
-        body = {"workflow": "report", "when": {"cron": "0 2 * * *"}, "inputs": inputs}
-        status, why = refusal(running, "PUT", "/v1/schedules/nightly", body)
-        assert (status, "gone after a day" in why) == (400, True)
+def test_a_schedule_takes_no_file_that_is_gone_before_it_is_due(tenant: Tenant) -> None:
+    workflow = {"nodes": [{"id": "a", "type": "text_input", "data": {"text": "hi"}}], "edges": []}
+    tenant.request("POST", "/v1/workflows", {"id": "report", "workflow": workflow})
+    inputs = {"logo": {"$payload": "5d" * 32}}
+    body = {"workflow": "report", "when": {"cron": "0 2 * * *"}, "inputs": inputs}
+    status, why = refusal(tenant, "PUT", "/v1/schedules/nightly", body)
+    assert (status, "gone after a day" in why) == (400, True)

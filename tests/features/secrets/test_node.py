@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 from cli.main import commands
 from tests.door_rig import door_node, one_step, put_rules, run
+from tests.embedded_node import run_cli
 from tests.features.secrets.rig import STEPS, ended, hurried, link, start, waits
-from tests.node_process import run_cli
 from tests.waiting import eventually
 
 PROGRAM = """#!/bin/sh

@@ -16,8 +16,8 @@ from spiffe.bundle.jwt_bundle.errors import AuthorityNotFoundError
 
 from node.identity.authority import Authority, is_issued_by, make_key_and_csr, read_certificate
 from tests.door_rig import door_node, one_step, put_rules, run
+from tests.embedded_node import run_cli
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
-from tests.node_process import run_cli
 from tests.waiting import eventually
 
 

@@ -17,8 +17,8 @@ import pytest
 
 from node.identity.master_keys import new_key_text
 from tests.cluster_process import running_cluster
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, files_of, serving
-from tests.node_process import NodeProcess, node, run_cli
 from tests.ssh_keys import Key, ssh_keygen
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
@@ -29,11 +29,11 @@ in_the_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="se
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
     folder = tmp_path_factory.mktemp("catalogues")
     (folder / "key").write_text(new_key_text(os.urandom(32)))
     options = ("--slots", "1", "--allow-http", "--encrypt-payloads", "--master-key-file", str(folder / "key"))
-    with node(folder / "n", *options) as running:
+    with embedded_node(folder / "n", *options) as running:
         yield running
 
 
@@ -42,20 +42,20 @@ def keeper(tmp_path: Path) -> Keeper:
     return Keeper(tmp_path / "flows", Key(tmp_path / "team"))
 
 
-def token_of(served: NodeProcess, tenant: str, role: str = "author") -> str:
+def token_of(served: EmbeddedNode, tenant: str, role: str = "author") -> str:
     return str(
         served.request("POST", "/v1/access/tokens", {"name": role, "role": role, "tenant": tenant})["text"]
     )
 
 
-def get(served: NodeProcess, path: str, token: str) -> bytes:
+def get(served: EmbeddedNode, path: str, token: str) -> bytes:
     with urlopen(
         Request(served.address + path, headers={"Authorization": f"Bearer {token}"}), timeout=60
     ) as answer:
         return bytes(answer.read())
 
 
-def gallery(at: NodeProcess, catalogue: str) -> Any:
+def gallery(at: EmbeddedNode, catalogue: str) -> Any:
     cards = at.request("GET", f"/v1/templates?catalogue={catalogue}")["templates"]
     return [at.request("GET", f"/v1/templates/{catalogue}/{each['name']}") for each in cards]
 
@@ -87,7 +87,7 @@ def test_sealing_writes_nothing_where_a_link_is_found_or_signing_fails(keeper: K
 
 
 def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
-    served: NodeProcess, keeper: Keeper, tmp_path: Path
+    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
 ):
     folder, first = str(keeper.folder), keeper.files()
     keeper.write(files_of("page", readme="<script>alert(1)</script>"))
@@ -133,7 +133,7 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
 
 
 def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
-    served: NodeProcess, keeper: Keeper, tmp_path: Path
+    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
 ):
     keeper.commit()
     with serving(tmp_path) as server, serving(tmp_path) as other, served.client() as client:
@@ -183,14 +183,14 @@ def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
     ],
 )
 def test_a_source_that_cannot_be_is_refused_before_anything_is_fetched(
-    served: NodeProcess, keeper: Keeper, source: str, given: dict[str, Any], why: str
+    served: EmbeddedNode, keeper: Keeper, source: str, given: dict[str, Any], why: str
 ):
     source = source.replace("example.com", served.address.removeprefix("http://"))
     with served.client() as client, pytest.raises(ApiError, match=why):
         client.catalogues.add("odd", source, **{"key": keeper.key.public} | given)
 
 
-def test_a_tenant_sees_its_own_catalogues_and_the_clusters_and_changes_only_its_own(served: NodeProcess):
+def test_a_tenant_sees_its_own_catalogues_and_the_clusters_and_changes_only_its_own(served: EmbeddedNode):
     tokens = [token_of(served, "shop"), token_of(served, "bank", "admin"), token_of(served, "shop", "viewer")]
     shop, bank, viewer = (SyncClient(served.address, token=token) for token in tokens)
     with shop, bank, viewer, served.client() as admin:
@@ -215,7 +215,7 @@ def test_a_tenant_sees_its_own_catalogues_and_the_clusters_and_changes_only_its_
 
 
 def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
-    served: NodeProcess, keeper: Keeper, tmp_path: Path
+    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
 ):
     with serving(tmp_path) as server, SyncClient(served.address, tenant="ruled") as client:
         client.connections.set("web", {"base_url": server.url}, type="http")
@@ -228,7 +228,7 @@ def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
         assert client.catalogues.add("yes", **given).templates == 2
 
 
-def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: NodeProcess, keeper: Keeper):
+def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: EmbeddedNode, keeper: Keeper):
     def add(name: str) -> str:
         given = {"name": name, "source": f"http://{place}/", "key": keeper.key.public, "connection": "web"}
         request = Request(f"{served.address}/v1/catalogues", json.dumps(given).encode(), as_slow)
@@ -253,12 +253,12 @@ def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: N
 
 @in_the_soak
 def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(keeper: Keeper, tmp_path: Path):
-    with node(tmp_path / "old", "--slots", "1") as old, old.client() as client:
+    with embedded_node(tmp_path / "old") as old, old.client() as client:
         client.catalogues.add("team", "flows", files=keeper.files(), key=keeper.key.public)
         before = gallery(old, "team")
         assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
-    with node(tmp_path / "new", "--slots", "1") as new:
+    with embedded_node(tmp_path / "new") as new:
         assert gallery(new, "team") == before
 
 

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from node.identity.master_keys import new_key_text
+from tests.embedded_node import embedded_node
 from tests.features.templates.catalogue_rig import serving
 from tests.features.templates.test_checking import TOKEN, write
 from tests.features.templates.test_using import Here
 from tests.features.templates.to_be_used import chain, setting
-from tests.node_process import node
 from tests.ssh_keys import Key
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
@@ -47,7 +47,7 @@ def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
     (home / "master.key").chmod(0o600)
     with serving(home) as server:
         options = ("--master-key-file", str(home / "master.key"), "--allow-http", "--allow-localhost")
-        with node(home / "data", *options) as process, process.client() as client:
+        with embedded_node(home / "data", *options) as process, process.client() as client:
             found = Desk(process, client, home)
             found.service, found.key = server.url, Key(home / "key")
             client.set_secret("PHRASE", PLAIN)

@@ -19,8 +19,8 @@ from node.features.templates.background import Keeping
 from tests import forks
 from tests.api_server import Missing
 from tests.decisions_rig import deciding
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of, written
-from tests.node_process import NodeProcess, node, run_cli
 from tests.terminal import Screen
 from tests.waiting import wait_for_process
 from thaiyyal import SyncClient, WaitsForAgreement
@@ -52,7 +52,7 @@ CALLER = {
 class Here:
     """A node, and the folder of its catalogue `team`."""
 
-    def __init__(self, process: NodeProcess, client: SyncClient, folder: Path) -> None:
+    def __init__(self, process: EmbeddedNode, client: SyncClient, folder: Path) -> None:
         self.process, self.client, self.folder = process, client, folder
 
     def says(self, command: str, status: int = 0) -> str:
@@ -107,7 +107,7 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
         "greeting": greeting(),
     }.items():
         put(home / "team", name, files)
-    with node(home / "data") as process, process.client() as client:
+    with embedded_node(home / "data") as process, process.client() as client:
         found = Here(process, client, home / "team")
         found.says(f"catalogues add team {found.folder}")
         yield found
@@ -338,7 +338,7 @@ def test_a_package_of_others_comes_from_the_catalogue_by_its_lock(tmp_path: Path
     (wheels / "pylock.toml").write_text(lock.format(wheel.name, "0" * 64))
     workflow = chain({"id": "a", "type": "acme.seven", "data": {}})
     put(wheels.parent, "seven", {"workflow.json": workflow, "template.json": {"title": "Seven"}})
-    with node(tmp_path / "data") as process, process.client() as client:
+    with embedded_node(tmp_path / "data") as process, process.client() as client:
         here = Here(process, client, wheels.parent)
         here.says(f"catalogues add team {here.folder}")
         assert "nothing was added" in here.says("templates use seven --add-packages", 1)

@@ -9,14 +9,14 @@ from urllib.error import HTTPError
 
 import pytest
 
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.ledger import Ledger, ledger
-from tests.node_process import NodeProcess, node, run_cli
 
 
 class Bench:
     """Asks a node as the editor does."""
 
-    def __init__(self, process: NodeProcess) -> None:
+    def __init__(self, process: EmbeddedNode) -> None:
         self.node = process
 
     def post(self, path: str, **body: Any) -> Any:
@@ -51,7 +51,7 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
         "tests.features.trials.own",
     )
     key = {"THAIYYAL_MASTER_KEY": run_cli("encryption", "new-key").stdout.strip()}
-    with node(tmp_path_factory.mktemp("trials") / "node", *options, env=key) as process:
+    with embedded_node(tmp_path_factory.mktemp("trials") / "node", *options, env=key) as process:
         yield Bench(process)
 
 

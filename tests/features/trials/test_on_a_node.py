@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
+from tests.embedded_node import run_cli
 from tests.features.trials.conftest import Bench
 from tests.features.trials.drawings import drawing, post, problems
 from tests.ledger import Behaviour, Ledger
-from tests.node_process import run_cli
 
 GET = ("http", {"url": "http://127.0.0.1:1/"})
 """Never runs: it is pinned, or missed."""
