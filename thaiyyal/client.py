@@ -41,7 +41,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, 
 from contextlib import aclosing
 from dataclasses import replace
 from functools import cached_property
-from pkgutil import resolve_name
+from importlib import import_module
 from queue import SimpleQueue
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, Unpack, overload
@@ -120,10 +120,13 @@ if TYPE_CHECKING:
 __all__ = [
     "DEFAULT_ADDRESS",
     "TERMINAL",
+    "AccessCalls",
     "AnswerLost",
     "ApiError",
+    "AuditCalls",
     "Client",
     "ClientError",
+    "ClusterCalls",
     "Event",
     "Execution",
     "ExecutionError",
@@ -132,6 +135,7 @@ __all__ = [
     "ExpectedTime",
     "GraphQLAnswer",
     "GraphQLError",
+    "LetterCalls",
     "NotDone",
     "NotRecorded",
     "Page",
@@ -139,10 +143,16 @@ __all__ = [
     "Start",
     "Status",
     "Step",
+    "SyncAccess",
+    "SyncAudit",
     "SyncClient",
+    "SyncCluster",
+    "SyncLetters",
+    "SyncValues",
     "Unreachable",
     "Untrusted",
     "Usage",
+    "ValueCalls",
     "WaitTimeout",
     "WaitsForAgreement",
     "WhenHeld",
@@ -153,18 +163,30 @@ __all__ = [
 # One request waits at most so long for an execution; longer waits are several requests.
 _wait_slice_s: Final = 30.0
 T = TypeVar("T")
+_lazy_names: Final = dict.fromkeys(("Evaluation", "Moment", "Origin", "Seq", "Where"), "moments")
+"""Maps each name that is imported on first use to its module. Declaring a sub-API adds its class."""
 
 
-def _api(path: str) -> cached_property[Any]:
-    """Declare a sub-API of `Client`, given as `module:Class`. Its module is imported on first use."""
-    return cached_property(lambda client: resolve_name(f"thaiyyal.{path}")(client._connection))
+def _load(name: str) -> Any:
+    if name not in _lazy_names:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"thaiyyal.{_lazy_names[name]}"), name)
 
 
-def _sync_api(path: str, wrapped: str) -> cached_property[Any]:
-    """Declare a sub-API of `SyncClient` that wraps an attribute of `Client`. Its module is imported on first use."""
-    return cached_property(
-        lambda client: resolve_name(f"thaiyyal.{path}")(getattr(client._client, wrapped), client._wait)
-    )
+if not TYPE_CHECKING:  # Type checkers would otherwise accept any name in this module.
+    __getattr__ = _load
+
+
+def _api(module: str, name: str) -> cached_property[Any]:
+    """Declare a sub-API of `Client` by the name of its class, which is imported on first use."""
+    _lazy_names[name] = module
+    return cached_property(lambda client: _load(name)(client._connection))
+
+
+def _sync_api(module: str, name: str, wrapped: str) -> cached_property[Any]:
+    """Declare a sub-API of `SyncClient` that wraps the attribute `wrapped` of `Client`."""
+    _lazy_names[name] = module
+    return cached_property(lambda client: _load(name)(getattr(client._client, wrapped), client._wait))
 
 
 # --- the async client -------------------------------------------------------------------------------------
@@ -173,33 +195,33 @@ def _sync_api(path: str, wrapped: str) -> cached_property[Any]:
 class Client:
     """Owns a connection pool; use it as `async with`, or call `close()`."""
 
-    _moments: cached_property[MomentCalls] = _api("moments:MomentCalls")
-    cluster: cached_property[ClusterCalls] = _api("cluster:ClusterCalls")
-    regions: cached_property[RegionCalls] = _api("regions:RegionCalls")
-    access: cached_property[AccessCalls] = _api("access:AccessCalls")
-    logins: cached_property[LoginCalls] = _api("logins:LoginCalls")
-    decisions: cached_property[DecisionCalls] = _api("decisions:DecisionCalls")
-    dead_letters: cached_property[LetterCalls] = _api("letters:LetterCalls")
-    breakpoints: cached_property[BreakpointCalls] = _api("breakpoints:BreakpointCalls")
-    values: cached_property[ValueCalls] = _api("values:ValueCalls")
-    releases: cached_property[ReleaseCalls] = _api("releases:ReleaseCalls")
-    migrations: cached_property[MigrationCalls] = _api("migrations:MigrationCalls")
-    connections: cached_property[ConnectionCalls] = _api("connections:ConnectionCalls")
-    packages: cached_property[PackageCalls] = _api("packages:PackageCalls")
-    catalogues: cached_property[CatalogueCalls] = _api("catalogues:CatalogueCalls")
-    drafts: cached_property[DraftCalls] = _api("drafts:DraftCalls")
-    marks: cached_property[MarkCalls] = _api("marks:MarkCalls")
-    people: cached_property[PeopleCalls] = _api("people:PeopleCalls")
-    erasure: cached_property[ErasureCalls] = _api("erasure:ErasureCalls")
-    trials: cached_property[TrialCalls] = _api("trials:TrialCalls")
-    templates: cached_property[TemplateCalls] = _api("templates:TemplateCalls")
-    schedules: cached_property[ScheduleCalls] = _api("schedules:ScheduleCalls")
-    calendars: cached_property[CalendarCalls] = _api("schedules:CalendarCalls")
-    audit: cached_property[AuditCalls] = _api("audit:AuditCalls")
-    compliance: cached_property[ComplianceCalls] = _api("compliance:ComplianceCalls")
-    analytics: cached_property[Analytics] = _api("analytics:Analytics")
-    cost: cached_property[Cost] = _api("cost:Cost")
-    optimizing: cached_property[Optimizing] = _api("optimizing:Optimizing")
+    _moments: cached_property[MomentCalls] = _api("moments", "MomentCalls")
+    cluster: cached_property[ClusterCalls] = _api("cluster", "ClusterCalls")
+    regions: cached_property[RegionCalls] = _api("regions", "RegionCalls")
+    access: cached_property[AccessCalls] = _api("access", "AccessCalls")
+    logins: cached_property[LoginCalls] = _api("logins", "LoginCalls")
+    decisions: cached_property[DecisionCalls] = _api("decisions", "DecisionCalls")
+    dead_letters: cached_property[LetterCalls] = _api("letters", "LetterCalls")
+    breakpoints: cached_property[BreakpointCalls] = _api("breakpoints", "BreakpointCalls")
+    values: cached_property[ValueCalls] = _api("values", "ValueCalls")
+    releases: cached_property[ReleaseCalls] = _api("releases", "ReleaseCalls")
+    migrations: cached_property[MigrationCalls] = _api("migrations", "MigrationCalls")
+    connections: cached_property[ConnectionCalls] = _api("connections", "ConnectionCalls")
+    packages: cached_property[PackageCalls] = _api("packages", "PackageCalls")
+    catalogues: cached_property[CatalogueCalls] = _api("catalogues", "CatalogueCalls")
+    drafts: cached_property[DraftCalls] = _api("drafts", "DraftCalls")
+    marks: cached_property[MarkCalls] = _api("marks", "MarkCalls")
+    people: cached_property[PeopleCalls] = _api("people", "PeopleCalls")
+    erasure: cached_property[ErasureCalls] = _api("erasure", "ErasureCalls")
+    trials: cached_property[TrialCalls] = _api("trials", "TrialCalls")
+    templates: cached_property[TemplateCalls] = _api("templates", "TemplateCalls")
+    schedules: cached_property[ScheduleCalls] = _api("schedules", "ScheduleCalls")
+    calendars: cached_property[CalendarCalls] = _api("schedules", "CalendarCalls")
+    audit: cached_property[AuditCalls] = _api("audit", "AuditCalls")
+    compliance: cached_property[ComplianceCalls] = _api("compliance", "ComplianceCalls")
+    analytics: cached_property[Analytics] = _api("analytics", "Analytics")
+    cost: cached_property[Cost] = _api("cost", "Cost")
+    optimizing: cached_property[Optimizing] = _api("optimizing", "Optimizing")
 
     def __init__(
         self,
@@ -808,32 +830,32 @@ class SyncClient:
     It runs an event loop in a thread of its own; every method blocks until its answer is there.
     """
 
-    cluster: cached_property[SyncCluster] = _sync_api("cluster:SyncCluster", "cluster")
-    access: cached_property[SyncAccess] = _sync_api("access:SyncAccess", "access")
-    logins: cached_property[SyncLogins] = _sync_api("logins:SyncLogins", "logins")
-    decisions: cached_property[SyncDecisions] = _sync_api("decisions:SyncDecisions", "decisions")
-    dead_letters: cached_property[SyncLetters] = _sync_api("letters:SyncLetters", "dead_letters")
-    regions: cached_property[SyncRegions] = _sync_api("regions:SyncRegions", "regions")
-    breakpoints: cached_property[SyncBreakpoints] = _sync_api("breakpoints:SyncBreakpoints", "breakpoints")
-    releases: cached_property[SyncReleases] = _sync_api("releases:SyncReleases", "releases")
-    migrations: cached_property[SyncMigrations] = _sync_api("migrations:SyncMigrations", "migrations")
-    connections: cached_property[SyncConnections] = _sync_api("connections:SyncConnections", "connections")
-    packages: cached_property[SyncPackages] = _sync_api("packages:SyncPackages", "packages")
-    catalogues: cached_property[SyncCatalogues] = _sync_api("catalogues:SyncCatalogues", "catalogues")
-    drafts: cached_property[SyncDrafts] = _sync_api("drafts:SyncDrafts", "drafts")
-    marks: cached_property[SyncMarks] = _sync_api("marks:SyncMarks", "marks")
-    erasure: cached_property[SyncErasure] = _sync_api("erasure:SyncErasure", "erasure")
-    values: cached_property[SyncValues] = _sync_api("values:SyncValues", "values")
-    people: cached_property[SyncPeople] = _sync_api("people:SyncPeople", "people")
-    trials: cached_property[SyncTrials] = _sync_api("trials:SyncTrials", "trials")
-    templates: cached_property[SyncTemplates] = _sync_api("templates:SyncTemplates", "templates")
-    schedules: cached_property[SyncSchedules] = _sync_api("schedules:SyncSchedules", "schedules")
-    calendars: cached_property[SyncCalendars] = _sync_api("schedules:SyncCalendars", "calendars")
-    audit: cached_property[SyncAudit] = _sync_api("audit:SyncAudit", "audit")
-    compliance: cached_property[SyncCompliance] = _sync_api("compliance:SyncCompliance", "compliance")
-    analytics: cached_property[SyncAnalytics] = _sync_api("analytics:SyncAnalytics", "analytics")
-    cost: cached_property[SyncCost] = _sync_api("cost:SyncCost", "cost")
-    optimizing: cached_property[SyncOptimizing] = _sync_api("optimizing:SyncOptimizing", "optimizing")
+    cluster: cached_property[SyncCluster] = _sync_api("cluster", "SyncCluster", "cluster")
+    access: cached_property[SyncAccess] = _sync_api("access", "SyncAccess", "access")
+    logins: cached_property[SyncLogins] = _sync_api("logins", "SyncLogins", "logins")
+    decisions: cached_property[SyncDecisions] = _sync_api("decisions", "SyncDecisions", "decisions")
+    dead_letters: cached_property[SyncLetters] = _sync_api("letters", "SyncLetters", "dead_letters")
+    regions: cached_property[SyncRegions] = _sync_api("regions", "SyncRegions", "regions")
+    breakpoints: cached_property[SyncBreakpoints] = _sync_api("breakpoints", "SyncBreakpoints", "breakpoints")
+    releases: cached_property[SyncReleases] = _sync_api("releases", "SyncReleases", "releases")
+    migrations: cached_property[SyncMigrations] = _sync_api("migrations", "SyncMigrations", "migrations")
+    connections: cached_property[SyncConnections] = _sync_api("connections", "SyncConnections", "connections")
+    packages: cached_property[SyncPackages] = _sync_api("packages", "SyncPackages", "packages")
+    catalogues: cached_property[SyncCatalogues] = _sync_api("catalogues", "SyncCatalogues", "catalogues")
+    drafts: cached_property[SyncDrafts] = _sync_api("drafts", "SyncDrafts", "drafts")
+    marks: cached_property[SyncMarks] = _sync_api("marks", "SyncMarks", "marks")
+    erasure: cached_property[SyncErasure] = _sync_api("erasure", "SyncErasure", "erasure")
+    values: cached_property[SyncValues] = _sync_api("values", "SyncValues", "values")
+    people: cached_property[SyncPeople] = _sync_api("people", "SyncPeople", "people")
+    trials: cached_property[SyncTrials] = _sync_api("trials", "SyncTrials", "trials")
+    templates: cached_property[SyncTemplates] = _sync_api("templates", "SyncTemplates", "templates")
+    schedules: cached_property[SyncSchedules] = _sync_api("schedules", "SyncSchedules", "schedules")
+    calendars: cached_property[SyncCalendars] = _sync_api("schedules", "SyncCalendars", "calendars")
+    audit: cached_property[SyncAudit] = _sync_api("audit", "SyncAudit", "audit")
+    compliance: cached_property[SyncCompliance] = _sync_api("compliance", "SyncCompliance", "compliance")
+    analytics: cached_property[SyncAnalytics] = _sync_api("analytics", "SyncAnalytics", "analytics")
+    cost: cached_property[SyncCost] = _sync_api("cost", "SyncCost", "cost")
+    optimizing: cached_property[SyncOptimizing] = _sync_api("optimizing", "SyncOptimizing", "optimizing")
 
     def __init__(
         self,

@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 from typing import Any
 
+import thaiyyal.client
 from thaiyyal.client import Client, SyncClient
 
 PAGE = (Path(__file__).parents[3] / "docs" / "client.md").read_text()
@@ -40,3 +41,4 @@ def test_each_sub_api_has_its_declared_type_and_is_created_once() -> None:
                 api = getattr(client, name)
                 assert annotation == f"cached_property[{type(api).__name__}]"
                 assert getattr(client, name) is api
+                assert getattr(thaiyyal.client, type(api).__name__) is type(api)
