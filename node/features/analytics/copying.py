@@ -103,15 +103,15 @@ class Copying:
         loop = asyncio.get_running_loop()
         due_at, pause_s = loop.time() + _FIRST_S, _FIRST_S
         compared: frozenset[str] = frozenset()
-        was_wanting = False
+        last_request = 0
         while True:
             await until_beat(unless=self._wanted)
             self._wanted.clear()
             others = self._others()
-            if self._upkeep.wants_copies and not was_wanting:  # earlier failures say nothing of this wish
+            if self._upkeep.copy_request not in (0, last_request):  # A new request resets the backoff.
                 pause_s = _FIRST_S
-            was_wanting = self._upkeep.wants_copies
-            if self._upkeep.wants_copies or self.gaps() or not others <= compared:
+            last_request = self._upkeep.copy_request
+            if self._upkeep.copy_request or self.gaps() or not others <= compared:
                 due_at = min(due_at, loop.time() + pause_s)
             if not others or (loop.time() < due_at and not self._is_wanted):
                 continue
@@ -126,7 +126,7 @@ class Copying:
     async def _compare(self, others: list[str]) -> bool:
         """False: it is to be done again soon."""
         compared: list[Coverage] = []
-        skipped, was_wanting = self._coordinator.stores.skipped, self._upkeep.wants_copies
+        skipped, request = self._coordinator.stores.skipped, self._upkeep.copy_request
         for other in others:
             with self._logged(other):
                 if (coverage := await self._compare_with(other)) is not None:
@@ -134,10 +134,10 @@ class Copying:
         self._looked.set()
         with self._logged(self._node.node_id):
             own = await self._upkeep.read(self._coverage)
-            if self._upkeep.wants_copies and not was_wanting:  # damaged meanwhile: not what was compared
+            if compared and (request or own.gaps or together(own, compared) != own):
+                await self._upkeep.do(chores.Settle(compared=tuple(compared), copy_request=request))
+            if self._upkeep.copy_request:  # Data was lost during the comparison, or no voter responded.
                 return False
-            if compared and (self._upkeep.wants_copies or own.gaps or together(own, compared) != own):
-                await self._upkeep.do(chores.Settle(compared=tuple(compared)))
             if compared:
                 self._made_up_for = skipped
             return len(compared) == len(others)

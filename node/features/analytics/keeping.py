@@ -69,7 +69,7 @@ class Upkeep:
         self.taken_total = 0
         self.problem = ""
         """Why the last chore has failed."""
-        self.wants_copies = False
+        self.copy_request = 0
         known = self._look_at_catalog()
         self.is_open = known == cluster_id or not (folder / CATALOG).exists()
         """False: the catalog is not to be read before the keeper has made it again."""
@@ -184,7 +184,7 @@ class Upkeep:
             raise
         [kind] = get_args(type(chore).__orig_bases__[0])  # type: ignore[attr-defined]
         done: Done[T] = msgspec.msgpack.decode(ended.value, type=Done[kind])  # type: ignore[valid-type]
-        self.problem, self.is_open, self.bytes, self.wants_copies = "", True, done.bytes, done.wants_copies
+        self.problem, self.is_open, self.bytes, self.copy_request = "", True, done.bytes, done.copy_request
         self._tidy_at = time.monotonic() + (TAKE_EVERY_S if done.has_retired else TIDY_EVERY_S)
         for said in done.said:
             level = logging.WARNING if said.is_warning else logging.INFO

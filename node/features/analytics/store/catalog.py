@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import secrets
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -195,6 +196,10 @@ class KeptCatalog(Catalog):
     def put(self, name: str, value: float | str) -> None:
         """See `value`."""
         self.connection.execute("INSERT OR REPLACE INTO meta VALUES (?, ?)", (name, value))
+
+    def request_copies(self) -> None:
+        """Record that other voters may have data that is missing here. Each request gets a new ID."""
+        self.put(WANTS_COPIES, 1 + secrets.randbits(52))
 
     def cover(self, since: float) -> None:
         """See `coverage`."""

@@ -42,7 +42,7 @@ class Done(Struct, Generic[A], frozen=True):
     bytes: int
     has_retired: bool  # files that are to be deleted when nobody reads them
     wants_history: bool  # something was lost here that history.db may have
-    wants_copies: bool  # or another voter
+    copy_request: int  # the ID of the pending request for copies from other voters, or 0
 
 
 class Chore(Struct, Generic[A], frozen=True, tag=True, tag_field="chore"):
@@ -85,6 +85,8 @@ class Settle(Chore[None], frozen=True):
 
     has_looked: bool = False
     compared: tuple[Coverage, ...] | None = None
+    copy_request: int = 0
+    """The request that was pending when the comparison started. A newer request invalidates the comparison."""
 
 
 class Scrub(Chore[None], frozen=True):

@@ -58,7 +58,7 @@ class Keeper:
                 raise
             value = _carry_out(shelf, chore)  # it had to read a part that was damaged
         delete_retired(shelf, bounds.unread_before)
-        wants = bool(catalog.value(WANTS_HISTORY)), bool(catalog.value(WANTS_COPIES))
+        wants = bool(catalog.value(WANTS_HISTORY)), int(catalog.value(WANTS_COPIES))
         return Done(value, shelf.said, catalog.size(), bool(catalog.retired()), *wants)
 
     def _shelf(self, bounds: Bounds, work: Path) -> Shelf:
@@ -104,7 +104,7 @@ def _settle(shelf: Shelf, chore: chores.Settle) -> None:
     catalog = shelf.catalog
     if chore.has_looked:
         catalog.put(WANTS_HISTORY, 0)
-    if chore.compared is None:
+    if chore.compared is None or chore.copy_request != catalog.value(WANTS_COPIES):
         return
     shelf.note_mended()
     with catalog.changing():
@@ -150,7 +150,7 @@ def _opened(cluster_id: str, said: list[Said]) -> KeptCatalog:
     with catalog.changing():
         catalog.put("cluster", cluster_id)
         catalog.put(WANTS_HISTORY, bool(known) or _FOUND.exists())
-        catalog.put(WANTS_COPIES, 1)
+        catalog.request_copies()
     return catalog
 
 

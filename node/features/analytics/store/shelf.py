@@ -10,7 +10,7 @@ from typing import Final
 
 from node.features.analytics.process.engine import Connection, quoted, rows_in
 from node.features.analytics.schema import EXECUTIONS, STEPS, Table, day_of
-from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, KeptCatalog
+from node.features.analytics.store.catalog import WANTS_HISTORY, KeptCatalog
 from node.features.analytics.store.chores import Bounds, Said
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import DAMAGED, Part, day_text, is_sound
@@ -148,7 +148,7 @@ class Shelf:
             )
             catalog.connection.execute("INSERT INTO damages VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", about)
             catalog.put(WANTS_HISTORY, 1)
-            catalog.put(WANTS_COPIES, 1)
+            catalog.request_copies()
         self._numbers.clear()
         DAMAGED.mkdir(mode=0o700, exist_ok=True)
         if part.path(table).exists():

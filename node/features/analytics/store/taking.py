@@ -18,7 +18,7 @@ from node.features.analytics.making.rows import add_rows
 from node.features.analytics.making.timeline import Layout
 from node.features.analytics.process.engine import rows_in
 from node.features.analytics.schema import EXECUTIONS, STEPS, TABLES, ExecutionRow, Rows, day_of
-from node.features.analytics.store.catalog import HAS_FACTS, WANTS_COPIES
+from node.features.analytics.store.catalog import HAS_FACTS
 from node.features.analytics.store.chores import Adopt, Said, TakeOver
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import Part, is_sound
@@ -59,7 +59,7 @@ def take_over(shelf: Shelf, chore: TakeOver) -> Taken:
     if chore.lost is not None:
         with shelf.catalog.changing():
             shelf.catalog.add_gap(Gap(*chore.lost, "not_taken"))
-            shelf.catalog.put(WANTS_COPIES, 1)
+            shelf.catalog.request_copies()
         text = "executions have left the history before analytics took them over"
         shelf.said.append(Said("analytics.not_taken", text, is_warning=True))
     return Taken(notes[-1][0] if notes else 0, below, chore.lost, sum(len(some) for _, some in notes))

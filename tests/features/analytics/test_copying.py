@@ -1,0 +1,61 @@
+"""Tests that a voter keeps asking for copies of data that it loses during a comparison with other voters."""
+
+from types import SimpleNamespace
+
+import msgspec
+
+from node.features.analytics.copying import Copying, Days
+from node.features.analytics.store import chores
+from node.features.analytics.store.coverage import Coverage
+from tests.features.analytics.keeper_rig import voter
+
+
+class InProcessUpkeep:
+    """Runs chores in the real ingester, and lets a test run one more just before them."""
+
+    def __init__(self, node):
+        self.node = node
+        self.queued = []
+
+    async def do(self, chore):
+        chores_in_order, self.queued = [*self.queued, chore], []
+        for each in chores_in_order:
+            self.copy_request = self.node.do(each).copy_request
+
+    async def read(self, query):
+        return self.node.look(query)
+
+    def complete_until(self, applied_until):
+        return applied_until
+
+    def gaps(self):
+        return []
+
+
+async def test_damage_found_during_a_comparison_causes_another_comparison(tmp_path):
+    async def call(*arguments, timeout_s):
+        return msgspec.msgpack.encode(Days({}, Coverage(0.0), False))
+
+    async with voter(tmp_path) as node:
+        node.run("a")
+        await node.take()
+        upkeep = InProcessUpkeep(node)
+        calls = SimpleNamespace(call=call, serve=lambda *_: None, serve_stream=lambda *_: None)
+        coordinator = SimpleNamespace(
+            stores=node.stores,
+            settings=node.settings,
+            state=node.machine.state,
+            cluster_clock=SimpleNamespace(now=lambda: node.machine.now),
+        )
+        copying = Copying(SimpleNamespace(node_id="here", calls=calls), coordinator, upkeep)
+        await upkeep.do(chores.Tidy())
+        assert upkeep.copy_request, "A new catalog requests copies."
+
+        [part] = node.parts()
+        (node.folder / part.path("steps")).write_bytes(b"PAR1")
+        upkeep.queued.append(chores.Check((part.name,)))
+        assert not await copying._compare(["other"])
+        assert upkeep.copy_request
+
+        assert await copying._compare(["other"])
+        assert not upkeep.copy_request
