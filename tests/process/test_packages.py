@@ -27,6 +27,9 @@ from tests.node_process import ROOT, NodeProcess
 from tests.unit.test_locks import pins
 from tests.walls import WALLED, WHY_NO_WALLS
 
+# The first test includes the build, which takes about three minutes on an idle machine. This limit only ends a hang.
+pytestmark = pytest.mark.timeout(1200)
+
 ORDER = (ROOT / "examples" / "order.json").read_text()
 UV = (sys.executable, "-m", "uv")
 VALIDATE = """
@@ -41,7 +44,7 @@ for path in sys.argv[1:]:
 
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=200, cwd=cwd)
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, cwd=cwd)
     if "error sending request" in done.stderr or "cannot fetch https:" in done.stderr:
         pytest.skip("the package registry does not answer")
     assert done.returncode == 0, done.stdout + done.stderr
