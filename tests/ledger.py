@@ -39,6 +39,7 @@ class Attempt:
     sender: str = ""  # IP address
     traceparent: str = ""
     tracestate: str = ""
+    node_pid: int = 0  # X-Node-Pid; 0 when the step does not send it
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +118,7 @@ class Ledger:
             sender=request.remote or "",
             traceparent=request.headers.get("traceparent", ""),
             tracestate=request.headers.get("tracestate", ""),
+            node_pid=int(request.headers.get("X-Node-Pid", "0")),
         )
         behaviour = self.behave(attempt)
         number = 0

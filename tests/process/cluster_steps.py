@@ -47,7 +47,7 @@ async def tell(url: str, n: float, ctx: StepContext) -> Any:
     body = json.dumps({"n": n}).encode()
     head = (
         f"POST {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nContent-Type: application/json\r\n"
-        f"Idempotency-Key: {ctx.idempotency_key}\r\nX-Attempt: {ctx.attempt}\r\n"
+        f"Idempotency-Key: {ctx.idempotency_key}\r\nX-Attempt: {ctx.attempt}\r\nX-Node-Pid: {os.getppid()}\r\n"
         f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n"
     )
     reader, writer = await asyncio.open_connection(parts.hostname, parts.port)

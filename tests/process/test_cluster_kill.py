@@ -48,10 +48,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, sink: Ledger) -> Iterator[
         check_logs(formed)
 
 
-def order(sink: Ledger, first: int) -> Any:
+def order(sink: Ledger, first: int, once_max: int | None) -> Any:
     """A workflow with two effects: an http step that is retried, and a step of the user's that never is."""
     retried = {"retry": {"max_attempts": ATTEMPTS_MAX, "initial_interval_s": 0.1, "max_interval_s": 0.5}}
-    once = {"retry": {"max_attempts": 1}}
+    once: dict[str, Any] = {"retry": {"max_attempts": 1}}
+    if once_max is not None:
+        once["concurrency"] = {"key": "'once'", "max": once_max}
     http = {"method": "POST", "url": sink.url(f"retried-{first}"), "body": {"n": "{{ inputs.n }}"}}
     named = {"url": sink.url(f"named-{first}"), "n": "{{ inputs.n }}", "seconds": 0.05}
     single = {"url": sink.url(f"once-{first}"), "n": "{{ inputs.n }}", "seconds": 0.05}
@@ -80,11 +82,12 @@ def order(sink: Ledger, first: int) -> Any:
 class Round:
     """One test's executions, and what must hold of them at the end."""
 
-    def __init__(self, cluster: Cluster, sink: Ledger) -> None:
+    def __init__(self, cluster: Cluster, sink: Ledger, *, once_max: int | None = None) -> None:
+        """`once_max` limits the number of executions that are in the unrepeatable step at the same time."""
         self.sink = sink
         self.cluster = cluster
         self.first = next(numbers)
-        payload = order(sink, self.first)
+        payload = order(sink, self.first, once_max)
         with cluster.client() as client:
             workflow_id = client.register_workflow(payload, name=f"order-{self.first}").id
         self.load = Load(
@@ -105,7 +108,7 @@ class Round:
 
     def check(self, *, lost_max: int) -> None:
         """All have ended, once; at most `lost_max` in doubt about the effect that may not be repeated."""
-        views = self.load.finish(1200 if SOAK else 120)
+        views = self.views = self.load.finish(1200 if SOAK else 120)
         assert sorted(views) == list(range(self.first, self.first + EXECUTIONS))
         statuses = Counter(view.status for view in views.values())
         once = self.sink.effects(f"once-{self.first}")
@@ -134,7 +137,11 @@ class Round:
 
 
 def test_kill_the_leader(cluster: Cluster, sink: Ledger) -> None:
-    round_ = Round(cluster, sink)
+    """Writes on surviving nodes complete, and only writes that were granted before the kill can be in doubt.
+
+    The number of granted writes depends on the timing of the kill, so a concurrency limit controls it.
+    """
+    round_ = Round(cluster, sink, once_max=EXECUTIONS // 10)
     with round_.load as load:
         round_.wait_under_way()
         name = cluster.leader().data_dir.name
@@ -147,6 +154,12 @@ def test_kill_the_leader(cluster: Cluster, sink: Ledger) -> None:
         assert gap < ANSWER_WITHIN_S
         restart(cluster, name)
         round_.check(lost_max=EXECUTIONS // 10)
+    # A worker stops its writes if its lease expires, which can happen during the election on an overloaded machine.
+    survivors = {
+        node.pid for node in cluster.alive() if not any(line.get("writes_stopped") for line in node.events())
+    }
+    sent = [each.body["n"] for each in sink.of(f"once-{round_.first}") if each.node_pid in survivors]
+    assert {round_.views[number].status for number in sent} == {"completed"}
 
 
 def test_kill_a_worker(cluster: Cluster, sink: Ledger) -> None:

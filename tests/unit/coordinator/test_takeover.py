@@ -194,6 +194,24 @@ async def test_a_write_on_a_member_that_does_not_report_is_in_doubt_after_two_se
 
 
 @virtual
+async def test_a_killed_leader_leaves_only_its_own_and_undispatched_granted_writes_in_doubt(tmp_path):
+    async with cluster_of(tmp_path, PLANS, voters=3, behave=stays, limits=Limits(write_window=35)) as cluster:
+        ids = [await cluster.start("write") for _ in range(50)]
+        await cluster.until(lambda: len(cluster.starts()) == 30)
+        on_leader = {id for id in ids if cluster.where(id) == ["v1"]}
+        assert len(on_leader) == 10
+        cluster.nodes["v1"].stop()
+        cluster.elect("v2")
+        await asyncio.sleep(5)
+        for pool in (cluster.nodes["v2"].pool, cluster.nodes["v3"].pool):
+            pool.behave = lambda task: done(WRITE, 0)
+            for key in list(pool.frames):
+                pool.finish(key, done(WRITE, 0))
+        errors = {id: error.code for id in ids if (error := (await cluster.ended(id)).error)}
+        assert errors == dict.fromkeys([*on_leader, *ids[30:35]], "outcome_unknown")
+
+
+@virtual
 async def test_results_that_reached_a_deposed_leader_are_sent_to_the_next_one(tmp_path):
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stays) as cluster:
         await only(cluster, "w1")
