@@ -54,7 +54,7 @@ from node.process.settings import NodeSettings
 from node.telemetry.logs import JsonFormatter
 from node.worker import agent
 from tests import login as login  # Importing this module makes urlopen send the node's local credential.
-from tests.waiting import DEADLINE_S, eventually, until
+from tests.waiting import DEADLINE_S, WAIT_FOR_ANALYTICS, eventually, until
 from thaiyyal.client import Client, RetrySettings, SyncClient
 
 _DAY_S: Final = 86_400.0
@@ -197,6 +197,7 @@ class EmbeddedNode(Endpoint):
     def _settings(self) -> NodeSettings:
         api = self.address.partition("://")[2] or "127.0.0.1:0"
         defaults = ["--data-dir", str(self.data_dir), "--api", api, "--cluster", "127.0.0.1:0"]
+        defaults += WAIT_FOR_ANALYTICS
         with (
             _environment({"THAIYYAL_CONFIG": os.devnull, "THAIYYAL_SLOTS": "1", **self.env}),
             start_settings.make_context("start", [*defaults, *self.options]) as context,

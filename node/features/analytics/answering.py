@@ -29,10 +29,10 @@ from node.inquiry import Freshness, Gap, Inquiry, Whose
 
 PLACE: Final = "analytics.place"
 STANDING: Final = "analytics.standing"
-CATCH_UP_S: Final = 3.0
-"""So long a query waits for what has just ended; then it is answered without, and says so."""
+REPAIR_WAIT_S: Final = 3.0
+"""A query that has found a damaged file waits this long for the repair."""
 CATCH_UP_EXECUTIONS_MAX: Final = 5000
-"""With more to take over it does not wait: that node is busy, and takes them over every few seconds anyway."""
+"""A query does not wait for a larger backlog, because a busy node ingests every few seconds anyway."""
 _PLACE_S: Final = 1.0
 _APPLIED_EVERY_S: Final = 0.01
 _ROUNDED_S: Final = 0.001  # as the API tells a time
@@ -181,11 +181,12 @@ class Answering:
         """See `_applied_until`."""
         coordinator, stores = self._coordinator, self._coordinator.stores
         applied_until = await self._applied_until()
+        wait_s = coordinator.settings.analytics_wait_s
         with contextlib.suppress(TimeoutError, Unavailable):
-            async with asyncio.timeout(CATCH_UP_S):
+            async with asyncio.timeout(wait_s):
                 if stores.unwritten + stores.untaken.executions <= CATCH_UP_EXECUTIONS_MAX:
                     if stores.unwritten:
-                        await coordinator.replica.wait_durable(CATCH_UP_S + 1)
+                        await coordinator.replica.wait_durable(wait_s + 1)
                     await self._upkeep.catch_up()
                 await self._copying.wait_looked()
         return applied_until
@@ -216,7 +217,7 @@ class Answering:
         except sqlite3.Error as error:
             raise Unavailable(f"history.db cannot be written: {error}") from error
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(CATCH_UP_S):
+            async with asyncio.timeout(REPAIR_WAIT_S):
                 await self._upkeep.catch_up()
         return True
 
