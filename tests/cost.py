@@ -4,6 +4,7 @@ Function calls by the profiler, entries and bytes of the log; of a node in this 
 after the other. `python -m tests.cost` writes them to tests/data/cost.json, and test_cost.py compares.
 
 Timers of the node run meanwhile, more of them where the machine is slow: of several rounds the cheapest one counts.
+Timers only ever add to the cost, so the test continues until a round is within the budget, up to `ROUNDS_MAX`.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ PARTS: Final = ("node", "raft", "gossip", "workflow", "thaiyyal")
 WORKLOADS: Final = {"W1": one_task(2), "W2": effectful_chain(2)}
 WARM_UP: Final = 10
 ROUNDS: Final = 6
+ROUNDS_MAX: Final = 100
 EXECUTIONS: Final = 5
 """In a round."""
 
@@ -53,27 +55,35 @@ class Cost(Struct):
     """`calls` by file."""
 
 
-async def measure(data_dir: Path) -> dict[str, Cost]:
-    """By workload."""
+async def measure(data_dir: Path, budget: dict[str, Cost]) -> dict[str, Cost]:
+    """Return the cost of each workload. Pass an empty budget to record a new one."""
     settings = NodeSettings.from_options(
         data_dir=data_dir, api_port=0, cluster_port=0, slots=1, load=("benchmarks.steps",)
     )
     peer = Peer(settings)
     await peer.start()
     try:
-        return {name: await _cheapest(peer, workload) for name, workload in WORKLOADS.items()}
+        return {
+            name: await _cheapest(peer, workload, budget.get(name)) for name, workload in WORKLOADS.items()
+        }
     finally:
         await peer.stop()
 
 
-async def _cheapest(peer: Peer, workload: Workload) -> Cost:
+async def _cheapest(peer: Peer, workload: Workload, budget: Cost | None) -> Cost:
     host, port = peer.address
     await register(Node(host, port, (), 0.0), workload)
     load = Load(
         post("/v1/executions", start_body(workload, wait_s=30)), statuses=(200,), must_hold=workload.holds
     )
     await load.run(host, port, in_flight=1, requests=WARM_UP)
-    return min([await _round(peer, load) for _ in range(ROUNDS)], key=lambda cost: cost.calls)
+    rounds = []
+    for _ in range(ROUNDS if budget is None else ROUNDS_MAX):
+        cost = await _round(peer, load)
+        if budget is not None and not excess("", cost, budget):
+            return cost
+        rounds.append(cost)
+    return min(rounds, key=lambda cost: cost.calls)
 
 
 async def _round(peer: Peer, load: Load) -> Cost:
@@ -134,7 +144,7 @@ def recorded() -> dict[str, Cost]:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
-        costs = uvloop.run(measure(Path(directory)))
+        costs = uvloop.run(measure(Path(directory), {}))
     RECORD.write_text(json.dumps({name: asdict(cost) for name, cost in costs.items()}, indent=1) + "\n")
     for name, cost in costs.items():
         print(f"{name}: {cost.calls:g} calls, {cost.entries:g} entries, {cost.log_bytes:g} bytes of log")

@@ -9,6 +9,6 @@ from tests.cost import excess, measure, recorded
 
 async def test_an_execution_costs_no_more_calls_entries_and_bytes_than_its_budget(tmp_path: Path) -> None:
     budget = recorded()
-    costs = await measure(tmp_path)
+    costs = await measure(tmp_path, budget)
     assert costs.keys() == budget.keys()
     assert [text for name, cost in costs.items() if (text := excess(name, cost, budget[name]))] == []
