@@ -57,7 +57,8 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
         put_rules(served, rule)
         client.packages.add(sorted(wheels_of(name, tmp_path).iterdir()))
         client.connections.set(name, source.connection, type=name)
-        assert client.connections.test(name).nodes[0].allow == place, "no rule opens a private address"
+        refused = client.connections.test(name)
+        assert refused.nodes[0].allow == place, f"No rule opens a private address: {refused}"
         client.connections.allow(name, place)
         assert (tested := client.connections.test(name)).ok, tested
         source.send(range(1))
@@ -67,10 +68,13 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
         assert not run(served, f"to-{name}", writing).get("error")
         wait_for(client, name, 2)
         put_rules(served, rule.replace("principal", f'principal in Workflow::"to-{name}"'))
-        eventually(
-            lambda: "no rule permits it" in str(client.schedules.get(name).trigger.last_error),
-            what="its refusal",
-        )
+
+        def is_refused():
+            trigger = client.schedules.get(name).trigger
+            assert "no rule permits it" in str(trigger.last_error), str(trigger)
+            return True
+
+        eventually(is_refused, what="the refusal of the trigger")
         client.schedules.pause(name)
 
 
