@@ -56,8 +56,9 @@ def agreed(cluster, executions):
     def same():
         answers = [ask(node, ALL) for node in cluster.alive()]
         found = [(each.get("rows"), each.get("gaps")) for each in answers]
-        is_same = all(each == (found[0][0], []) for each in found)
-        return answers if is_same and found[0][0][0][0] == executions else None
+        assert all(each == (found[0][0], []) for each in found), str(answers)
+        assert found[0][0][0][0] == executions
+        return answers
 
     return eventually(same, what="the same tables everywhere", every_s=0.5)
 

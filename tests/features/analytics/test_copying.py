@@ -1,13 +1,14 @@
-"""Tests that a voter keeps asking for copies of data that it loses during a comparison with other voters."""
+"""Tests how voters compare their tables while one of them has a damaged file."""
 
+import math
 from types import SimpleNamespace
 
 import msgspec
 
 from node.features.analytics.copying import Copying, Days
 from node.features.analytics.store import chores
-from node.features.analytics.store.coverage import Coverage
-from tests.features.analytics.keeper_rig import voter
+from node.features.analytics.store.coverage import Coverage, together
+from tests.features.analytics.keeper_rig import DAY_S, voter
 
 
 class InProcessUpkeep:
@@ -59,3 +60,18 @@ async def test_damage_found_during_a_comparison_causes_another_comparison(tmp_pa
 
         assert await copying._compare(["other"])
         assert not upkeep.copy_request
+
+
+async def test_damage_to_the_oldest_file_leaves_no_gap_on_a_voter_that_has_its_rows(tmp_path):
+    async with voter(tmp_path) as node:
+        node.run("a", after=1.0000003)  # The tables round this end time down.
+        await node.take()
+        complete = node.look(lambda catalog: catalog.coverage(node.machine.now, DAY_S))
+        [part] = node.parts()
+        (node.folder / part.path("steps")).write_bytes(b"PAR1")
+        node.do(chores.Check((part.name,)))
+        damaged = node.look(lambda catalog: catalog.coverage(node.machine.now, DAY_S))
+    [gap] = damaged.gaps
+    assert gap.since < complete.since
+    assert together(complete, [damaged]) == complete
+    assert together(Coverage(math.inf), [damaged, complete]) == complete

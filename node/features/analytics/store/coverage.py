@@ -11,6 +11,8 @@ from node.inquiry import Gap
 FILLED = ("not_taken",)
 """The gaps that another voter's parts close; a damage is mended when its rows are counted again."""
 _INHERITED = {"not_taken": "not_taken", "damaged": "not_taken", "disk": "disk"}
+_ROUNDING_S = 1e-6
+"""The gap of a damaged file has times from the tables, which are rounded to microseconds. Other times are exact."""
 
 
 class Coverage(Struct, frozen=True):
@@ -21,8 +23,14 @@ class Coverage(Struct, frozen=True):
 
     def has(self, gap: Gap) -> bool:
         """All of this time."""
-        overlaps = any(own.since <= gap.until and gap.since <= own.until for own in self.gaps)
-        return self.since <= gap.since and not overlaps
+        overlaps = any(
+            _not_after(own.since, gap.until) and _not_after(gap.since, own.until) for own in self.gaps
+        )
+        return _not_after(self.since, gap.since) and not overlaps
+
+
+def _not_after(first: float, second: float) -> bool:
+    return first <= second + _ROUNDING_S
 
 
 def together(own: Coverage, others: Sequence[Coverage]) -> Coverage:
@@ -32,6 +40,8 @@ def together(own: Coverage, others: Sequence[Coverage]) -> Coverage:
         Gap(gap.since, gap.until, _INHERITED[gap.why])
         for other in others
         for gap in other.gaps
-        if gap.why in _INHERITED and gap.since < own.since and not any(each.has(gap) for each in others)
+        if gap.why in _INHERITED
+        and not _not_after(own.since, gap.since)
+        and not any(each.has(gap) for each in others)
     ]
     return Coverage(min(each.since for each in (own, *others)), tuple(dict.fromkeys(kept + inherited)))
