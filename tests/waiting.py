@@ -18,7 +18,7 @@ from typing import Any, Final
 
 DEADLINE_S: Final = 120.0
 WAIT_FOR_ANALYTICS: Final = ("--limit", "analytics_wait_s=25")
-"""These node options make queries wait for complete tables. Under load, the ingester needs more than the usual 3 s."""
+"""Node options that make queries wait for complete tables. Under load, the ingester needs more than the usual 3 s."""
 
 
 def eventually(
