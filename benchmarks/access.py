@@ -32,8 +32,10 @@ from benchmarks.workloads import one_task, start_body
 from node.api.access_settings import AccessSettings
 from node.api.authentication import Authenticator
 from node.api.tls import ApiTls
+from node.features.queues.questions import ListBreakers
 from node.identity.master_keys import new_key_text
 from tests.api_server import serve
+from tests.embedded_node import Tenant, embedded_node
 from tests.features.access.test_api import Tokens
 from tests.unit.api.test_tls import Node as NodeWithIdentity
 
@@ -86,7 +88,7 @@ def _cpu_s(pids: list[int]) -> float:
     return sum(process_use(pid).cpu_s for pid in pids)
 
 
-async def requests(rounds: int) -> dict[str, list[float]]:
+async def requests(tenant: Tenant, rounds: int) -> dict[str, list[float]]:
     """Microseconds of CPU that the server takes for a small request on a connection that is kept."""
     node, tokens = NodeWithIdentity(), Tokens()
     tls = ApiTls(AccessSettings(tls=True), lambda: node.identity).context
@@ -94,24 +96,31 @@ async def requests(rounds: int) -> dict[str, list[float]]:
     token = tokens.text_of("admin", "*")
     found: dict[str, list[float]] = {way: [] for way in ("no login", "login", "login and TLS")}
     for _ in range(rounds):
-        found["no login"].append(await _one_by_one(Authenticator(open_to_all=True), "", None, None))
-        found["login"].append(await _one_by_one(Authenticator(tokens=tokens), token, None, None))
-        found["login and TLS"].append(await _one_by_one(Authenticator(tokens=tokens), token, tls, trusting))
+        found["no login"].append(await _one_by_one(tenant, Authenticator(open_to_all=True), "", None, None))
+        found["login"].append(await _one_by_one(tenant, Authenticator(tokens=tokens), token, None, None))
+        found["login and TLS"].append(
+            await _one_by_one(tenant, Authenticator(tokens=tokens), token, tls, trusting)
+        )
     return found
 
 
 async def _one_by_one(
-    authenticator: Authenticator, token: str, tls: ssl.SSLContext | None, trusting: ssl.SSLContext | None
+    tenant: Tenant,
+    authenticator: Authenticator,
+    token: str,
+    tls: ssl.SSLContext | None,
+    trusting: ssl.SSLContext | None,
 ) -> float:
     login = f"Authorization: Bearer {token}\r\n" if token else ""
     request = f"GET /v1/breakers HTTP/1.1\r\nHost: bench\r\n{login}\r\n".encode()
-    with tempfile.TemporaryDirectory() as folder:
-        async with serve(Path(folder), authenticator=authenticator, tls=tls) as served:
-            port = int(served.address.rsplit(":", 1)[1])
-            await asyncio.to_thread(_ask, port, request, trusting, REQUESTS // 10)
-            began = time.thread_time()
-            await asyncio.to_thread(_ask, port, request, trusting, REQUESTS)
-            return (time.thread_time() - began) / REQUESTS * 1e6
+    async with serve(tenant, authenticator=authenticator, tls=tls, judging=None) as served:
+        served.engine.responses[ListBreakers] = lambda _: []  # Only the server is measured.
+        port = int(served.address.rsplit(":", 1)[1])
+        await asyncio.to_thread(_ask, port, request, trusting, REQUESTS // 10)
+        began: float = tenant.node.call(time.thread_time)
+        await asyncio.to_thread(_ask, port, request, trusting, REQUESTS)
+        ended: float = tenant.node.call(time.thread_time)
+        return (ended - began) / REQUESTS * 1e6
 
 
 def _ask(port: int, request: bytes, trusting: ssl.SSLContext | None, times: int) -> None:
@@ -131,7 +140,8 @@ def main() -> None:
     parser.add_argument("--requests", action="store_true", help="CPU time of one small request")
     arguments = parser.parse_args()
     if arguments.requests:
-        by_way = uvloop.run(requests(arguments.rounds))
+        with tempfile.TemporaryDirectory() as folder, embedded_node(Path(folder) / "data") as node:
+            by_way = uvloop.run(requests(node.new_tenant(), arguments.rounds))
         rows = [(way, f"{median(each):.0f} µs of CPU a request") for way, each in by_way.items()]
     else:
         found = uvloop.run(executions(arguments.rounds, arguments.seconds))

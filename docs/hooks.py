@@ -5,7 +5,6 @@ The pages in docs/ are written for people who read them in the repository, too; 
 
 from __future__ import annotations
 
-import asyncio
 import os
 import posixpath
 import re
@@ -61,7 +60,7 @@ def on_config(config: MkDocsConfig) -> MkDocsConfig:
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     for name, page in BESIDE.items():
         files.append(File.generated(config, page, content=for_site((ROOT / name).read_text(), name)))
-    files.append(File.generated(config, "openapi.md", content=asyncio.run(document())))
+    files.append(File.generated(config, "openapi.md", content=document()))
     return files
 
 

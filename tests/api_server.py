@@ -1,130 +1,208 @@
-"""A real API server on a free port over the memory engine, for tests of the API's own rules."""
+"""Gives a test its own API server in front of the real engine of an in-process node.
+
+The server has its own settings, counters and authentication, so a test can change them without starting a node. It
+records the calls to the engine, and a test can inject a fault or one canned response there.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import atexit
 import contextlib
-import json
+import inspect
+import socket
 import ssl
-from collections.abc import AsyncIterator
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+from unittest.mock import patch
 
 import aiohttp
 
 from node.api.authentication import Authenticator
-from node.api.issuer import Issuer
-from node.api.parts import ApiParts
-from node.api.server import ApiSettings
-from node.coordinator.checking import CheckReport
-from node.errors import Problem, Unavailable
-from node.features.access.background import ApiAccess
-from node.features.api import Api
-from tests.api_audit import MemoryAudit
-from tests.api_cluster import MemoryCluster
-from tests.api_engine import MemoryEngine
-from tests.api_insight import MemoryInsight
-from tests.api_leader import MemoryLeader
+from node.api.server import ApiServer, ApiSettings
+from node.cluster.admin import ClusterAdmin
+from node.cluster.forward import ClusterEngine
+from node.coordinator.engine import ExecutionView, StartRequest
+from node.coordinator.state.audit_records import Reported
+from node.errors import Overloaded, ThaiyyalError
+from tests.embedded_node import Tenant
 from thaiyyal.credentials import directories, file_name
+
+T = TypeVar("T")
+
+HOLD = {"language": 2, "nodes": [{"id": "a", "type": "wait_signal", "data": {"name": "go"}}], "edges": []}
+"""A workflow that waits until `Served.finish` sends its signal."""
+FAIL = {"language": 2, "nodes": [{"id": "x", "type": "fail", "data": {"code": "broken", "message": "boom"}}]}
+
+
+def closed_address() -> str:
+    """Return a loopback address that refuses connections. Its port stays reserved, so nothing can listen there."""
+    reserved = socket.socket()
+    reserved.bind(("127.0.0.1", 0))
+    atexit.register(reserved.close)
+    return f"127.0.0.1:{reserved.getsockname()[1]}"
+
+
+DEAD = closed_address()
+
+
+class EngineSpy:
+    """Records the calls of the API and forwards them to the real engine."""
+
+    def __init__(self, real: ClusterEngine) -> None:
+        self.real = real
+        self.events, self.together, self.stats = real.events, real.together, real.stats
+        self.freshness, self.leader_stats = real.freshness, real.leader_stats
+        self.requests: list[StartRequest] = []
+        self.start_calls = 0
+        self.stale_reads = 0
+        self.fail_with: BaseException | None = None
+        """If this is set, every call raises it."""
+        self.refuses_waiting = False
+        """If this is set, a start that waits for its result is refused, as on an overloaded node."""
+        self.responses: dict[type, Callable[[Any], Any]] = {}
+        """Canned responses, by the type of the query."""
+        self._queries: list[Any] = []
+
+    def received(self, kind: type[T]) -> list[T]:
+        """Return the queries or commands of this type that the API has sent."""
+        return [query for query in self._queries if isinstance(query, kind)]
+
+    def _check(self) -> None:
+        if self.fail_with is not None:
+            raise self.fail_with
+
+    async def ask(self, query: Any, *, stale: bool = False) -> Any:
+        self._check()
+        self._queries.append(query)
+        self.stale_reads += stale
+        canned = self.responses.get(type(query))
+        response = self.real.ask(query, stale=stale) if canned is None else canned(query)
+        return await response if inspect.isawaitable(response) else response
+
+    async def start(
+        self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
+    ) -> list[ExecutionView | ThaiyyalError]:
+        self._check()
+        self.start_calls += 1
+        if wait_s and self.refuses_waiting:
+            return [Overloaded("clients wait", limit="clients_waiting_min", retry_after_s=1.0)]
+        self.requests += requests
+        return await self.real.start(requests, wait_s=wait_s)
+
+    async def get(self, execution_id: str, *, stale: bool = False, **options: Any) -> ExecutionView:
+        self._check()
+        self.stale_reads += stale
+        return await self.real.get(execution_id, stale=stale, **options)
+
+
+class AdminSpy:
+    """Records the names of the cluster operations that the API calls, and forwards them."""
+
+    def __init__(self, real: ClusterAdmin) -> None:
+        self.real = real
+        self.calls: list[str] = []
+        self.fail_with: ThaiyyalError | None = None
+        self.backup_parts: list[bytes | ThaiyyalError] | None = None
+        """If this is set, a backup consists of these chunks and breaks off at the first error."""
+        self.backups_closed = 0
+
+    def __getattr__(self, name: str) -> Any:
+        method = getattr(self.real, name)
+
+        async def call(*arguments: Any, **options: Any) -> Any:
+            self._record(name)
+            return await method(*arguments, **options)
+
+        return call
+
+    def _record(self, name: str) -> None:
+        self.calls.append(name)
+        if self.fail_with is not None:
+            raise self.fail_with
+
+    async def backup(self, **options: bool) -> AsyncIterator[bytes]:
+        self._record("backup")
+        try:
+            if self.backup_parts is None:
+                async for chunk in self.real.backup(**options):
+                    yield chunk
+            for part in self.backup_parts or ():
+                if isinstance(part, ThaiyyalError):
+                    raise part
+                yield part
+        finally:
+            self.backups_closed += 1
 
 
 @dataclass
 class Served:
-    """The parts of a running server, and a client session with its base address."""
+    """A running server, and an HTTP session for it. The methods use the node's own API, so the spies miss them."""
 
-    engine: MemoryEngine
-    api: Api
+    tenant: Tenant
+    api: ApiServer
     http: aiohttp.ClientSession
     address: str
-    not_ready: list[str]
-    cluster: MemoryCluster
-    audit: MemoryAudit
+    engine: EngineSpy
+    admin: AdminSpy
+    audited: list[Reported]
+    """The calls that the server has reported to the audit log."""
 
+    def execution_ids(self) -> list[str]:
+        """Return the ids of the tenant's executions in ascending order."""
+        return sorted(
+            each["id"] for each in self.tenant.request("GET", "/v1/executions?limit=500")["executions"]
+        )
 
-class Missing:
-    """A part that this server lacks: whoever asks it for something is answered with a 503."""
+    def wait(self, execution_id: str) -> dict[str, Any]:
+        """Return an execution after it has ended."""
+        return self.tenant.request("GET", f"/v1/executions/{execution_id}?wait_s=60")
 
-    def __getattr__(self, name: str) -> Any:
-        raise Unavailable(f"this test has no part with {name}")
+    def finish(self, execution_id: str) -> None:
+        """Complete an execution of `HOLD`."""
+        self.tenant.request("POST", f"/v1/executions/{execution_id}/signals/go")
+        assert self.wait(execution_id)["status"] == "completed"
 
-
-class Unmarked(Missing):
-    """The Opening of a node without a master key, as far as marks go."""
-
-    def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
-        return False
-
-
-UNMARKED: Any = Unmarked()
-
-
-def check(payload: bytes, **_: object) -> CheckReport:
-    """Valid is what is a JSON object without an edge to nowhere."""
-    try:
-        document = json.loads(payload)
-        if not isinstance(document, dict) or not isinstance(document.get("nodes", []), list):
-            raise ValueError("json: cannot unmarshal into Go value of type types.Payload")
-    except ValueError as error:
-        text = f"failed to parse payload: {error}"
-        return CheckReport(False, text, (Problem("", text),), loads=False)
-    ids = {node["id"] for node in document.get("nodes") or []}
-    problems = [
-        Problem(f"edges[{position}].target", f"there is no node {edge['target']!r}")
-        for position, edge in enumerate(document.get("edges") or [])
-        if edge["target"] not in ids
-    ]
-    return CheckReport(not problems, problems[0].message if problems else "", tuple(problems), len(ids))
+    def history(self, execution_id: str) -> list[tuple[int, str]]:
+        """Return the number and the type of each event of an execution."""
+        events = self.tenant.request("GET", f"/v1/executions/{execution_id}/history")["events"]
+        return [(event["seq"], event["type"]) for event in events]
 
 
 @contextlib.asynccontextmanager
 async def serve(
-    data_dir: Path,
+    tenant: Tenant,
     settings: ApiSettings | None = None,
     *,
-    cluster: MemoryCluster | None = None,
-    node_id: str = "n1",
-    authenticator: Authenticator | None = None,
     tls: ssl.SSLContext | None = None,
-    access: ApiAccess | None = None,
-    issuer: Issuer | None = None,
-    **facts: Any,
+    facts: Mapping[str, Any] | None = None,
+    **replaced: Any,
 ) -> AsyncIterator[Served]:
-    """Start, hand out, stop. Servers that are given one `cluster` are nodes of it. `facts`: more of /v1/status."""
-    leader = MemoryLeader(data_dir / "leader")
-    engine = MemoryEngine(leader)
-    cluster = cluster or MemoryCluster()
-    not_ready: list[str] = []
-    missing: Any = Missing()
-    audit = MemoryAudit()
-    engine.answers |= audit.answers() | MemoryInsight().answers()
-    api = Api(
-        ApiParts(
-            engine=engine,
-            settings=settings or ApiSettings(port=0),
-            authenticator=authenticator or Authenticator(open_to_all=True),
-            trusted=lambda: "",
-            check=check,
-            step_types=lambda: [{"name": "number", "effect": "pure"}],
-            facts=lambda: {"version": "0.0.0-test", "node_id": node_id, "data_dir": str(data_dir), **facts},
-            figures=dict,
-            ready=lambda: not_ready[0] if not_ready else "",
-            ask=engine.ask,
-            tell=audit.told.append,
-            admin=cluster.seen_from(node_id),
-            payloads=missing,
-            vault=missing,
-            opening=UNMARKED,
-            background={"access": access},
-            issuer=issuer,
-        )
+    """Run a server on which `tenant` takes the place of the default tenant. By default, it needs no login.
+
+    `facts` overrides fields of /v1/status, and `replaced` overrides fields of `ApiParts`.
+    """
+    node, own_api = tenant.node, tenant.node.api
+    parts = replace(own_api.node, **{"authenticator": Authenticator(open_to_all=True), **replaced})
+    engine, admin, audited = EngineSpy(parts.engine), AdminSpy(parts.admin), []
+    spied = replace(
+        parts,
+        settings=settings or ApiSettings(port=0),
+        engine=engine,
+        ask=engine.ask,
+        admin=admin,
+        facts=lambda: {**parts.facts(), **(facts or {})},
+        tell=lambda call: audited.append(call) or parts.tell(call),
     )
-    host, port = await api.start(tls=tls)
-    for (
-        directory
-    ) in directories():  # a killed node that had this port has left a token, which would be refused
-        (directory / file_name(host, port)).unlink(missing_ok=True)
-    address = f"{'http' if tls is None else 'https'}://{host}:{port}"
-    async with aiohttp.ClientSession(base_url=address) as http:
-        yield Served(engine, api, http, address, not_ready, cluster, audit)
-    await api.close()
-    await leader.close()
+    api = node.call(ApiServer, spied, own_api.router.routes, own_api.document)
+    host, port = node.call(api.start, tls=tls)
+    try:
+        for directory in directories():  # A killed node may have left a credential for this port.
+            (directory / file_name(host, port)).unlink(missing_ok=True)
+        address = f"{'http' if tls is None else 'https'}://{host}:{port}"
+        with patch("node.api.authentication.DEFAULT_TENANT", tenant.name):
+            async with aiohttp.ClientSession(base_url=address) as http:
+                yield Served(tenant, api, http, address, engine, admin, audited)
+    finally:
+        await asyncio.wrap_future(node.submit(api.close))

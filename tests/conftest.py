@@ -6,7 +6,6 @@ import contextlib
 import gc
 import shutil
 from collections.abc import AsyncIterator, Generator, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -31,11 +30,11 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[Served]:
-    """An API over the memory engine."""
+async def served(tenant: Tenant) -> AsyncIterator[Served]:
+    """An API server without a login for a new tenant on the shared node."""
     from tests.api_server import serve
 
-    async with serve(tmp_path) as server:
+    async with serve(tenant) as server:
         yield server
 
 

@@ -21,13 +21,14 @@ from node.api.authentication import Authenticator, Grants
 from node.api.parts import ApiParts
 from node.api.server import ApiSettings
 from node.cluster.questions import Ask
+from node.coordinator.checking import check_payload
 from node.coordinator.state.api_tokens import ALL_TENANTS
 from node.coordinator.state.audit_records import Reported
 from node.coordinator.state.levels import LEVEL
+from node.errors import Unavailable
 from node.features.api import Api
 from node.features.decisions.background import Decisions
 from node.features.rules.background import CallRights
-from tests.api_server import UNMARKED, Missing, check
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2
 from thaiyyal.client import Client, RetrySettings
@@ -61,6 +62,20 @@ class Deciding:
         return Client(self.address, token=token(name, *groups), retry=ONCE)
 
 
+class Missing:
+    """Replaces a component that a test does not have. Using it results in status 503."""
+
+    def __getattr__(self, name: str) -> Any:
+        raise Unavailable(f"this test has no part with {name}")
+
+
+class NoMasterKey(Missing):
+    """Replaces the decryption component on a node that has no personal data."""
+
+    def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
+        return False
+
+
 async def _grants(shown: str) -> Grants:
     name, groups, _ = shown.split(".")
     named = tuple(filter(None, groups.split("-")))
@@ -86,7 +101,7 @@ async def deciding(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> Async
                 settings=ApiSettings(port=0),
                 authenticator=Authenticator(jwt=_grants),
                 trusted=lambda: "",
-                check=check,
+                check=check_payload,
                 step_types=list,
                 facts=lambda: {"version": "0.0.0-test", "node_id": "n1", "data_dir": os.fspath(data_dir)},
                 figures=dict,
@@ -96,7 +111,7 @@ async def deciding(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> Async
                 admin=missing,
                 payloads=missing,
                 vault=missing,
-                opening=UNMARKED,
+                opening=NoMasterKey(),
                 background={"rules": rights, "decisions": decisions, **parts},
                 level=it.engine.cluster_level,
                 judging=rights,

@@ -22,10 +22,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import io
-import itertools
 import json
 import logging
 import os
+import secrets
 import subprocess
 import sys
 import threading
@@ -45,6 +45,7 @@ from cli.main import main
 from cli.start_options import node_settings, start_settings
 from cli.wall_options import with_walls
 from node.api.local_access import IN_DATA_DIR
+from node.api.server import ApiServer
 from node.coordinator.leader import remote
 from node.event_loop import EventLoop
 from node.features import schema
@@ -54,6 +55,7 @@ from node.process.settings import NodeSettings
 from node.telemetry.logs import JsonFormatter
 from node.worker import agent
 from tests import login as login  # Importing this module makes urlopen send the node's local credential.
+from tests.transcripts import note_command
 from tests.waiting import DEADLINE_S, WAIT_FOR_ANALYTICS, eventually, until
 from thaiyyal.client import Client, RetrySettings, SyncClient
 
@@ -78,6 +80,7 @@ def run_cli(
         except SystemExit as ended:
             status = int(ended.code or 0)
     out, err = (buffers[name].getvalue().decode(errors="replace") for name in ("stdout", "stderr"))
+    note_command(arguments, out, err)
     return subprocess.CompletedProcess(arguments, status, out, err)
 
 
@@ -154,7 +157,6 @@ class EmbeddedNode(Endpoint):
         self.options = options
         self.env = dict(env or {})
         self.address = ""
-        self._numbers = itertools.count(1)
         self._cleanup = ExitStack()
 
     def start(self) -> EmbeddedNode:
@@ -219,6 +221,11 @@ class EmbeddedNode(Endpoint):
         return self.peer._up.node
 
     @property
+    def api(self) -> ApiServer:
+        assert self.peer._up is not None
+        return self.peer._up.api
+
+    @property
     def environment(self) -> dict[str, str]:
         """The CLI finds the local credential without a variable."""
         return {"THAIYYAL_NODE": self.address}
@@ -238,7 +245,7 @@ class EmbeddedNode(Endpoint):
         return self.submit(function, *arguments, **options).result(DEADLINE_S)
 
     def new_tenant(self) -> Tenant:
-        name = f"tenant-{next(self._numbers)}"
+        name = f"tenant-{secrets.token_hex(6)}"
         assert self.parts.tokens is not None
         _, token = self.call(self.parts.tokens.create, name="test", tenant=name, role="admin", ttl_s=_DAY_S)
         return Tenant(self, name, self.address, token)

@@ -8,11 +8,12 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import node.features
-from tests.api_server import serve
+from node.features.api import Api
 
 AddFolder = Callable[..., None]
 NOTES = Path(__file__).parent / "rooms" / "notes"
@@ -49,13 +50,12 @@ def add_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AddF
         ("Permission.READ", "None", "notes has a route without a permission: GET /v1/notes/{name}"),
     ],
 )
-async def test_what_does_not_go_together_keeps_a_node_from_starting(
-    tmp_path: Path, add_folder: AddFolder, old: str, new: str, refusal: str
+def test_what_does_not_go_together_keeps_a_node_from_starting(
+    add_folder: AddFolder, old: str, new: str, refusal: str
 ) -> None:
     add_folder(old, new)
     with pytest.raises(ValueError, match=re.escape(refusal)):
-        async with serve(tmp_path):
-            pass
+        Api(Mock(facts=lambda: {"version": ""}))
 
 
 @pytest.mark.parametrize(

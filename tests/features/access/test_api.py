@@ -6,7 +6,7 @@ import asyncio
 import json
 import re
 import subprocess
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,13 +19,14 @@ from node.api.local_access import LocalCredential
 from node.api.rates import Rates
 from node.api.router import Route
 from node.caller import current_caller
-from node.coordinator.engine import Freshness
 from node.coordinator.operations import BreakerView
 from node.coordinator.state.api_tokens import ApiToken, new_secret
 from node.errors import Unavailable
 from node.features.queues.questions import ListBreakers
 from node.rights.permissions import ROLES, RULES, Permission
 from tests.api_server import Served, serve
+from tests.embedded_node import Tenant, embedded_node
+from tests.transcripts import transcribed
 from tests.unit.api.test_server import raw
 from thaiyyal.client import Client
 
@@ -56,14 +57,24 @@ class Tokens:
         self.seen.append(token.id)
 
 
+@pytest.fixture(scope="module")
+def tenant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenant]:
+    """A tenant of a private node, because calling every route as an admin changes the whole cluster."""
+    with embedded_node(tmp_path_factory.mktemp("node") / "data") as node:
+        yield node.new_tenant()
+
+
 @pytest.fixture
 def tokens() -> Tokens:
     return Tokens()
 
 
 @pytest.fixture
-async def guarded(tmp_path: Path, tokens: Tokens) -> AsyncIterator[Served]:
-    async with serve(tmp_path, authenticator=Authenticator(local=LocalCredential(), tokens=tokens)) as served:
+async def guarded(tenant: Tenant, tokens: Tokens) -> AsyncIterator[Served]:
+    """A server with a login. It lacks analytics, whose queries would take most of the time of a sweep."""
+    background = {name: part for name, part in tenant.node.parts.background.items() if name != "analytics"}
+    authenticator = Authenticator(local=LocalCredential(), tokens=tokens)
+    async with serve(tenant, authenticator=authenticator, background=background) as served:
         yield served
 
 
@@ -73,7 +84,9 @@ async def ask(
     if token is not None:
         headers["Authorization"] = f"Bearer {token}"
     async with served.http.request(method, path, headers=headers) as response:
-        text = "" if response.content_type == "text/event-stream" else await response.text()  # has no end
+        text = (
+            "" if response.content_type == "text/event-stream" else await response.text(errors="replace")
+        )  # has no end
         return response.status, json.loads(text) if response.content_type in JSON_TYPES else text
 
 
@@ -136,6 +149,8 @@ async def test_no_answer_of_any_route_is_sniffed_stored_shared_or_sets_a_cookie(
     for route in guarded.api.router.routes:
         for headers in (shown, {"Origin": "https://elsewhere.example"}):
             async with guarded.http.request(route.method, some_path(route), headers=headers) as answer:
+                if answer.content_type != "text/event-stream":
+                    await answer.read()
                 said = answer.headers
                 assert said["X-Content-Type-Options"] == "nosniff", route.path
                 assert said["Cache-Control"] == "no-store", route.path
@@ -146,13 +161,13 @@ async def test_no_answer_of_any_route_is_sniffed_stored_shared_or_sets_a_cookie(
 async def test_what_a_client_says_of_its_address_is_not_believed(guarded: Served) -> None:
     said = {"X-Forwarded-For": "192.0.2.1", "X-Real-IP": "192.0.2.1", "Forwarded": "for=192.0.2.1"}
     await ask(guarded, None, "/v1/executions", "GET", **said)
-    assert [call.caller.address for call in guarded.audit.told] == ["127.0.0.1"]
+    assert [call.caller.address for call in guarded.audited] == ["127.0.0.1"]
 
 
 async def test_wrong_tokens_are_told_to_slow_down_and_lock_nobody_out(
     guarded: Served, tokens: Tokens
 ) -> None:
-    guarded.api.rates = Rates(lambda: 0.0)
+    guarded.api.entrance._rates = Rates(lambda: 0.0)
     answers = [await ask(guarded, new_secret().text) for _ in range(3 * int(FAILED_LOGINS_PER_S_MAX))]
     assert (answers[0][0], answers[-1][0], answers[-1][1]["limit"]) == (401, 429, "failed_logins_per_s_max")
     assert (await ask(guarded, tokens.text_of("viewer")))[0] == 200
@@ -160,9 +175,9 @@ async def test_wrong_tokens_are_told_to_slow_down_and_lock_nobody_out(
 
 async def test_a_refusal_says_what_is_missing(guarded: Served, tokens: Tokens) -> None:
     _, answer = await ask(guarded, tokens.text_of("viewer"), "/v1/workflows", "POST")
-    assert "the role viewer in tenant acme; this (workflows:write) needs author" in answer["detail"]
+    assert answer["detail"] == transcribed("viewer", "acme", "workflows:write", "author")
     _, answer = await ask(guarded, tokens.text_of("admin"), "/v1/cluster")
-    assert "needs viewer for all tenants" in answer["detail"]
+    assert answer["detail"] == transcribed()
 
 
 async def test_an_operator_starts_what_is_registered_and_an_author_also_what_he_sends_along(
@@ -189,7 +204,7 @@ async def test_a_token_is_taken_until_it_expires_or_is_revoked(guarded: Served, 
     tokens.known.clear()
     assert (await ask(guarded, token))[0] == 401
     status, answer = await ask(guarded, tokens.text_of("admin", expires_at=1.0))
-    assert (status, answer["detail"]) == (401, "the token has expired")
+    assert (status, answer["detail"]) == (401, transcribed())
 
 
 async def test_a_secret_that_is_nearly_right_is_refused_like_one_that_is_wrong(
@@ -199,9 +214,7 @@ async def test_a_secret_that_is_nearly_right_is_refused_like_one_that_is_wrong(
     wrong = token[:-1] + ("0" if token[-1] != "0" else "1")
     unknown = new_secret().text
     answers = [await ask(guarded, text) for text in (wrong, unknown, token.upper(), token[:-1], "tna1-")]
-    assert {(status, answer["detail"]) for status, answer in answers if "unknown" in answer["detail"]} == {
-        (401, "the token is unknown, or was revoked")
-    }
+    assert answers[0][1]["detail"] == answers[1][1]["detail"] == transcribed()
     assert {status for status, _ in answers} == {401}
 
 
@@ -219,11 +232,11 @@ async def test_what_is_no_bearer_token_is_a_401(guarded: Served, header: str) ->
     assert (await ask(guarded, None, Authorization=header))[0] == 401
 
 
-async def test_a_credential_of_16_kib_lets_in_and_a_longer_one_is_told_the_limit(tmp_path: Path) -> None:
+async def test_a_credential_of_16_kib_lets_in_and_a_longer_one_is_told_the_limit(tenant: Tenant) -> None:
     async def company(token: str) -> Grants:
         return Grants(f"jwt:{len(token)}", "jwt", {"acme": "viewer"})
 
-    async with serve(tmp_path, authenticator=Authenticator(jwt=company)) as served:
+    async with serve(tenant, authenticator=Authenticator(jwt=company)) as served:
         token = "e.y." + "J" * (16 * 1024 - 4)
         status, who = await ask(served, token)
         assert (status, who["subject"]) == (200, "jwt:16384")
@@ -232,27 +245,29 @@ async def test_a_credential_of_16_kib_lets_in_and_a_longer_one_is_told_the_limit
         assert "credential_chars_max=16384" in answer["detail"]
 
 
-async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tmp_path: Path) -> None:
+async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tenant: Tenant) -> None:
     async def company(token: str) -> Grants:
         raise Unavailable("the keys cannot be had", retry_after_s=8.2)
 
     async with (
-        serve(tmp_path, authenticator=Authenticator(jwt=company)) as served,
+        serve(tenant, authenticator=Authenticator(jwt=company)) as served,
         served.http.get("/v1/whoami", headers={"Authorization": "Bearer e.y.J"}) as response,
     ):
         assert (response.status, response.headers["Retry-After"]) == (503, "9")
 
 
-async def test_the_local_credential_is_admin_everywhere_and_of_this_start_only(tmp_path: Path) -> None:
+async def test_the_local_credential_is_admin_everywhere_and_of_this_start_only(
+    tenant: Tenant, tmp_path: Path
+) -> None:
     credential = LocalCredential()
     credential.publish(tmp_path, url="http://127.0.0.1:1", host="127.0.0.1", port=1)
     written = json.loads((tmp_path / "local-access.json").read_text())
     credential.withdraw()
-    async with serve(tmp_path, authenticator=Authenticator(local=credential)) as served:
+    async with serve(tenant, authenticator=Authenticator(local=credential)) as served:
         status, who = await ask(served, written["token"])
         assert (status, who["role"], who["everywhere"], who["method"]) == (200, "admin", True, "local")
         assert (await ask(served, written["token"], **{"X-Thaiyyal-Tenant": "acme"}))[1]["tenant"] == "acme"
-    async with serve(tmp_path, authenticator=Authenticator(local=LocalCredential())) as served:
+    async with serve(tenant, authenticator=Authenticator(local=LocalCredential())) as served:
         assert (await ask(served, written["token"]))[0] == 401
 
 
@@ -274,11 +289,11 @@ def test_only_what_nodes_left_behind_that_could_be_seen_from_here_is_removed(
 
 
 async def test_requests_that_meet_a_restart_together_all_find_the_new_credential(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tenant: Tenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     old, new = LocalCredential(), LocalCredential()
-    async with serve(tmp_path, authenticator=Authenticator(local=new)) as served:
+    async with serve(tenant, authenticator=Authenticator(local=new)) as served:
         host, _, port = served.address.removeprefix("http://").partition(":")
         old.publish(tmp_path, url=served.address, host=host, port=int(port))
         async with Client(served.address) as client:
@@ -298,7 +313,7 @@ async def test_a_handler_works_for_the_caller_and_the_next_request_for_the_next(
         seen.append((caller.tenant, caller.request_id) if caller else None)
         return []
 
-    guarded.engine.answers[ListBreakers] = noting
+    guarded.engine.responses[ListBreakers] = noting
     for tenant in ("acme", "umbrella"):
         await ask(
             guarded, tokens.text_of("viewer", tenant), "/v1/breakers", **{"X-Request-Id": f"r-{tenant}"}
@@ -345,9 +360,7 @@ async def test_the_audit_log_is_told_who_was_denied(guarded: Served, tokens: Tok
     await ask(guarded, viewer, "/v1/executions", **{"X-Thaiyyal-Tenant": "other"})
     (id,) = tokens.known
     name = f"token:{id} (test)"
-    told = [
-        (call.caller.subject, call.caller.tenant, call.action, call.outcome) for call in guarded.audit.told
-    ]
+    told = [(call.caller.subject, call.caller.tenant, call.action, call.outcome) for call in guarded.audited]
     assert told == [
         (name, "acme", "useLogin", "done"),
         ("anonymous", "", "listExecutions", "unauthenticated"),
@@ -357,8 +370,11 @@ async def test_the_audit_log_is_told_who_was_denied(guarded: Served, tokens: Tok
 
 
 async def test_an_admin_of_one_tenant_reads_its_own_audit_records(guarded: Served, tokens: Tokens) -> None:
-    for tenant, seen in (("acme", ["acme"]), ("*", ["acme", "default"])):
-        _, answer = await ask(guarded, tokens.text_of("admin", tenant), "/v1/audit")
+    for name in ("default", "acme"):
+        async with Client(guarded.address, token=tokens.text_of("admin", name)) as client:
+            await client.values.put("audited", 1)
+    for name, seen in (("acme", ["acme"]), ("*", ["acme", "default"])):
+        _, answer = await ask(guarded, tokens.text_of("admin", name), "/v1/audit?target=audited")
         assert [record["tenant"] for record in answer["records"]] == seen
     status, _ = await ask(guarded, tokens.text_of("admin"), "/v1/audit?tenant=default")
     assert status == 404
@@ -382,6 +398,6 @@ async def test_a_stream_ends_when_its_login_does(
     async with guarded.http.get("/v1/changes", headers=headers) as response:
         assert await response.content.readline() == b"retry: 1000\n"
         tokens.known.clear()
-        guarded.engine.replica = Freshness(applied_index=8, age_s=0.0)  # something for the stream to tell
+        guarded.tenant.request("PUT", "/v1/kv/a", {"value": 1})  # The stream reports this change.
         with pytest.raises(aiohttp.ClientPayloadError):
             await response.content.read()

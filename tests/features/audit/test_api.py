@@ -18,24 +18,27 @@ async def ask(served: Served, method: str, path: str, body: object = None) -> tu
 
 
 async def test_records_are_listed_newest_first_page_by_page(served: Served) -> None:
-    _, first = await ask(served, "GET", "/v1/audit?limit=1")
-    page = json.loads(first)
-    assert [record["tenant"] for record in page["records"]] == ["acme"]
-    _, rest = await ask(served, "GET", f"/v1/audit?limit=1&cursor={page['cursor']}")
-    assert json.loads(rest) == {
-        "records": [json.loads(served.audit.rows[0].record)],
-        "cursor": None,
-    }
+    older, newer = served.tenant, served.tenant.node.new_tenant()
+    for each in (older, newer):
+        each.request("PUT", f"/v1/kv/{older.name}", {"value": 1})
+    path = f"/v1/audit?target={older.name}"
+    page = json.loads((await ask(served, "GET", f"{path}&limit=1"))[1])
+    assert [record["tenant"] for record in page["records"]] == [newer.name]
+    rest = json.loads((await ask(served, "GET", f"{path}&cursor={page['cursor']}"))[1])
+    assert ([record["tenant"] for record in rest["records"]], rest["cursor"]) == ([older.name], None)
     _, document = await ask(served, "GET", "/v1/openapi.json")
     schema = {"$ref": "#/components/schemas/AuditPage", "components": json.loads(document)["components"]}
     jsonschema.validate(page, schema)
 
 
 async def test_an_export_is_what_the_offline_check_reads(served: Served) -> None:
+    [newest] = served.tenant.node.request("GET", "/v1/audit?limit=1")["records"]
+    ca = (served.tenant.node.data_dir / "security" / "ca.crt").read_bytes()
     status, content = await ask(served, "GET", "/v1/audit:export")
-    found = verify(content.splitlines(keepends=True), read_authorities(served.audit.ca_cert))
-    assert (status, found.last) == (200, 2)
-    assert served.audit.told[-1].action == "exportAudit", "who takes all of it with him leaves a record"
+    found = verify(content.splitlines(keepends=True), read_authorities(ca))
+    assert status == 200
+    assert found.last >= newest["number"]  # The node adds records in the background.
+    assert served.audited[-1].action == "exportAudit", "who takes all of it with him leaves a record"
 
 
 async def test_the_history_of_nobody_is_an_answer_and_not_a_broken_stream(served: Served) -> None:
@@ -44,7 +47,7 @@ async def test_the_history_of_nobody_is_an_answer_and_not_a_broken_stream(served
 
 async def test_changing_calls_that_are_refused_are_told_with_who_what_and_why(served: Served) -> None:
     await ask(served, "POST", "/v1/executions/none/cancel")
-    (told,) = served.audit.told
+    (told,) = served.audited
     assert (told.action, told.target, told.outcome) == ("cancelExecution", "none", "not_found")
     assert told.caller.address == "127.0.0.1"
     assert told.caller.request_id
@@ -52,7 +55,7 @@ async def test_changing_calls_that_are_refused_are_told_with_who_what_and_why(se
 
 async def test_the_target_of_a_refused_call_is_whole(served: Served) -> None:
     await ask(served, "DELETE", "/v1/kv/flags%2Fcheckout")
-    assert served.audit.told[-1].target == "flags/checkout"
+    assert served.audited[-1].target == "flags/checkout"
 
 
 async def test_reads_and_what_left_a_command_are_not_told(served: Served) -> None:
@@ -60,12 +63,12 @@ async def test_reads_and_what_left_a_command_are_not_told(served: Served) -> Non
     await ask(served, "POST", "/v1/workflows:validate", {"nodes": 1})
     await ask(served, "POST", "/v1/executions", {"workflow": {"nodes": []}})
     await ask(served, "GET", "/v1/no/such/route")
-    assert served.audit.told == []
+    assert served.audited == []
 
 
 async def test_the_routes_of_the_original_server_are_told_too(served: Served) -> None:
     await ask(served, "DELETE", "/api/v1/workflow/delete/none")
-    (told,) = served.audit.told
+    (told,) = served.audited
     assert (told.action, told.target, told.outcome) == ("originalDelete", "none", "http_404")
 
 

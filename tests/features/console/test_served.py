@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import gzip
 import re
-from collections.abc import AsyncIterator
-from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from yarl import URL
@@ -13,7 +12,8 @@ from yarl import URL
 from node.coordinator.engine import Freshness
 from node.features.console.files import STATIC, read_files
 from node.features.console.sources import RECORD, WEB, sources_hash
-from tests.api_server import Served, serve
+from tests.api_server import Served
+from tests.waiting import until
 
 # What the first load may weigh on its way to a browser, what the editor and other pages fetch when they are
 # opened, and what only the page API does.
@@ -21,12 +21,6 @@ COMPRESSED_BYTES_MAX = 400_000
 LATER_BYTES_MAX = 287_000
 API_PAGE_BYTES_MAX = 100_000
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
-
-
-@pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[Served]:
-    async with serve(tmp_path) as running:
-        yield running
 
 
 def test_the_build_is_of_these_sources() -> None:
@@ -128,19 +122,20 @@ async def test_only_files_of_the_build_can_be_named(served: Served, name: str) -
 
 
 async def test_the_page_is_told_when_the_state_has_changed(served: Served) -> None:
-    served.engine.replica = Freshness(applied_index=7, age_s=0.0)
+    served.engine.freshness = Mock(return_value=Freshness(applied_index=7, age_s=0.0))
     async with served.http.get("/v1/changes") as answer:
         assert (await answer.content.readline()).startswith(b"retry:")
-        served.engine.replica = Freshness(applied_index=9, age_s=0.0)
-        async for line in answer.content:
-            if line.startswith(b"data:"):
-                assert line == b'data: {"applied_index":9}\n'
-                break
+        await until(lambda: served.engine.freshness.call_count > 1)
+        served.engine.freshness.return_value = Freshness(applied_index=9, age_s=0.0)
+        await answer.content.readuntil(b"data: ")
+        assert await answer.content.readline() == b'{"applied_index":9}\n'
 
 
 async def test_definitions_and_statistics_answer_what_the_document_says(served: Served) -> None:
-    async with served.http.get("/v1/executions/known/definition") as answer:
-        assert await answer.json() == {"workflow": {"nodes": []}, "inputs": {"n": 3}}
+    started = {"workflow": {"workflow_id": "w", "nodes": []}, "inputs": {"n": 3}}
+    execution = served.tenant.request("POST", "/v1/executions", {**started, "wait_s": 60})
+    async with served.http.get(f"/v1/executions/{execution['id']}/definition") as answer:
+        assert await answer.json() == started
     async with served.http.get("/v1/statistics?window_s=600&parts=10&workflow=w") as answer:
         found = await answer.json()
         assert found["part_s"] == 60

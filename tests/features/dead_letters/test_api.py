@@ -9,11 +9,14 @@ from typing import Any
 import jsonschema
 import pytest
 
+from node.coordinator.state.deadletters import number_of
+from node.features.dead_letters.questions import ChangeLetter, ChangeSome, ListLetters
 from node.features.dead_letters.views import LetterFilter
-from tests.api_letters import letter
 from tests.api_server import Served
+from tests.dead_letters import ERROR_CODE, add_letters, letter_ids, shop_loop
 from tests.features.executions.test_api import get, post
-from workflow.codec import decode
+from tests.transcripts import transcribed
+from workflow.codec import decode, encode
 
 
 async def check(served: Served, method: str, path: str, status: int, document: Any) -> None:
@@ -26,16 +29,23 @@ async def check(served: Served, method: str, path: str, status: int, document: A
 
 
 async def test_a_list_has_what_is_known_of_each_letter(served: Served) -> None:
-    served.engine.letters.add(letter(1), letter(2, kind="pause", expires=None, path=(1,), no_edit="why"))
+    ids = add_letters(served.tenant, 1) + add_letters(
+        served.tenant, 1, shop_loop(policy={"on_exhausted": "pause"})
+    )
     status, page = await get(served, "/v1/dead-letters")
     assert status == 200
-    assert [one["id"] for one in page["dead_letters"]] == ["dl-2", "dl-1"]
+    assert [one["id"] for one in page["dead_letters"]] == [ids[1], ids[0]]
     two, one = page["dead_letters"]
-    assert one["error"]["code"] == "http_status"
+    assert one["error"]["code"] == ERROR_CODE
     assert one["errors"][0]["attempt"] == 1
-    assert one["payload"] == {"steps": ["order"], "item": False, "bytes": 7, "edited": False}
-    assert (one["input_fixed_because"], two["input_fixed_because"]) == (None, "why")
-    assert (two["expires_at"], two["path"]) == (None, [1])
+    assert one["payload"] == {
+        "steps": ["order"],
+        "item": False,
+        "bytes": len(encode({"n": 3.0})),
+        "edited": False,
+    }
+    assert (one["input_fixed_because"], two["input_fixed_because"]) == (None, transcribed())
+    assert (two["expires_at"], two["path"]) == (None, [2])
     assert page["cursor"] is None
     await check(served, "get", "/v1/dead-letters", 200, page)
 
@@ -45,9 +55,9 @@ async def test_filters_and_ages_go_to_the_engine(served: Served) -> None:
     now = time.time()
     status, _ = await get(served, f"/v1/dead-letters?{query}&limit=3&cursor=dl-4")
     assert status == 200
-    [(kind, found, limit, cursor)] = served.engine.letters.asked
-    assert (kind, limit, cursor) == ("list", 3, "dl-4")
-    assert isinstance(found, LetterFilter)
+    [listed] = served.engine.received(ListLetters)
+    assert (listed.limit, listed.cursor) == (3, "dl-4")
+    found = listed.filter
     assert (found.queue, found.workflow, found.step, found.code) == ("q", "w", "s", "c")
     assert (found.fingerprint, found.tenant, found.kind, found.execution) == ("f", "t", "pause", "e")
     assert found.up_to == 7
@@ -64,7 +74,7 @@ async def test_wrong_queries_are_refused(served: Served, query: str) -> None:
 
 
 async def test_groups(served: Served) -> None:
-    served.engine.letters.add(letter(1), letter(2))
+    add_letters(served.tenant, 2)
     status, answer = await get(served, "/v1/dead-letters:groups?queue=default")
     assert status == 200
     assert (answer["groups"][0]["count"], answer["dead_letters"], answer["groups_total"]) == (2, 2, 1)
@@ -72,87 +82,89 @@ async def test_groups(served: Served) -> None:
 
 
 async def test_one_with_what_its_step_gets(served: Served) -> None:
-    served.engine.letters.add(letter(1))
-    assert "inputs" not in (await get(served, "/v1/dead-letters/dl-1"))[1]
-    status, one = await get(served, "/v1/dead-letters/dl-1?inputs=1")
+    ids = add_letters(served.tenant, 1, shop_loop())
+    assert "inputs" not in (await get(served, f"/v1/dead-letters/{ids[0]}"))[1]
+    status, one = await get(served, f"/v1/dead-letters/{ids[0]}?inputs=1")
     assert status == 200
-    assert (one["inputs"], one["item"]) == ({"order": {"n": 3}}, 1)
+    assert (one["inputs"], one["item"]) == ({"order": {"n": 3}}, {"index": 2, "item": 3, "outer": None})
     await check(served, "get", "/v1/dead-letters/{id}", 200, one)
-    for unknown in ("dl-2", "x", "dl-"):
+    for unknown in ("dl-999999", "x", "dl-"):
         assert (await get(served, f"/v1/dead-letters/{unknown}"))[0] == 404
 
 
 async def test_a_redrive_with_and_without_an_edited_input(served: Served) -> None:
-    served.engine.letters.add(
-        letter(1), letter(2), letter(3, no_edit="it sees other results beside its input")
-    )
-    status, execution = await post(served, "/v1/dead-letters/dl-1/redrive", None)
-    assert (status, execution["status"]) == (202, "running")
+    ids = add_letters(served.tenant, 2) + add_letters(served.tenant, 1, shop_loop())
+    status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/redrive", None)
+    assert (status, execution["finished_at"]) == (202, None)
     await check(served, "post", "/v1/dead-letters/{id}/redrive", 202, execution)
-    await post(served, "/v1/dead-letters/dl-2/redrive", {"input": {"n": None}})
-    assert [(action, id) for action, id, _ in served.engine.letters.asked] == [
-        ("redrive", "dl-1"),
-        ("redrive", "dl-2"),
+    await post(served, f"/v1/dead-letters/{ids[1]}/redrive", {"input": {"n": None}})
+    assert [(each.action, each.id) for each in served.engine.received(ChangeLetter)] == [
+        ("redrive", ids[0]),
+        ("redrive", ids[1]),
     ]
-    assert served.engine.letters.asked[0][2] is None
-    assert decode(served.engine.letters.asked[1][2]) == {"n": None}  # type: ignore[arg-type]
-    status, problem = await post(served, "/v1/dead-letters/dl-3/redrive", {"input": 1})
+    assert served.engine.received(ChangeLetter)[0].value is None
+    assert decode(served.engine.received(ChangeLetter)[1].value) == {"n": None}
+    status, problem = await post(served, f"/v1/dead-letters/{ids[2]}/redrive", {"input": 1})
     assert (status, problem["code"]) == (409, "conflict")
-    assert "other results" in problem["detail"]
-    assert (await post(served, "/v1/dead-letters/dl-1/redrive", {"inputs": 1}))[0] == 400
-    assert (await post(served, "/v1/dead-letters/dl-1/redrive", None))[0] == 404
+    assert problem["detail"].replace(ids[2], "ID") == transcribed()
+    assert (await post(served, f"/v1/dead-letters/{ids[0]}/redrive", {"inputs": 1}))[0] == 400
+    assert (await post(served, f"/v1/dead-letters/{ids[0]}/redrive", None))[0] == 404
 
 
 async def test_a_null_is_an_edited_input_too(served: Served) -> None:
-    served.engine.letters.add(letter(1))
-    await post(served, "/v1/dead-letters/dl-1/redrive", {"input": None})
-    assert decode(served.engine.letters.asked[0][2]) is None  # type: ignore[arg-type]
+    ids = add_letters(served.tenant, 1)
+    await post(served, f"/v1/dead-letters/{ids[0]}/redrive", {"input": None})
+    assert decode(served.engine.received(ChangeLetter)[0].value) is None
 
 
 async def test_a_resolve_needs_its_value(served: Served) -> None:
-    served.engine.letters.add(letter(1))
-    status, problem = await post(served, "/v1/dead-letters/dl-1/resolve", {})
+    ids = add_letters(served.tenant, 1)
+    status, problem = await post(served, f"/v1/dead-letters/{ids[0]}/resolve", {})
     assert (status, problem["code"]) == (400, "missing_field")
-    status, _ = await post(served, "/v1/dead-letters/dl-1/resolve", {"value": [1]})
-    assert status == 202
-    assert decode(served.engine.letters.asked[0][2]) == [1]  # type: ignore[arg-type]
+    status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/resolve", {"value": [1]})
+    assert (status, execution["final_output"]) == (200, [1])
+    assert decode(served.engine.received(ChangeLetter)[0].value) == [1]
 
 
 async def test_a_purge_ends_the_execution(served: Served) -> None:
-    served.engine.letters.add(letter(1))
-    status, execution = await post(served, "/v1/dead-letters/dl-1/purge", None)
+    ids = add_letters(served.tenant, 1)
+    status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/purge", None)
     assert (status, execution["status"]) == (200, "failed")
-    assert execution["error"]["code"] == "http_status"
+    assert execution["error"]["code"] == ERROR_CODE
 
 
 async def test_many_need_a_filter_or_the_word_all(served: Served) -> None:
-    served.engine.letters.add(letter(1), letter(2))
+    add_letters(served.tenant, 2)
     for body in (None, {}, {"up_to": "dl-5"}):
         status, problem = await post(served, "/v1/dead-letters:purge", body)
         assert (status, problem["code"]) == (400, "missing_field")
-    assert len(served.engine.letters.letters) == 2
+    assert len(letter_ids(served.tenant)) == 2
     status, answer = await post(served, "/v1/dead-letters:purge", {"all": True})
     assert (status, answer["matched"], answer["done"]) == (200, 2, 2)
     await check(served, "post", "/v1/dead-letters:purge", 200, answer)
 
 
 async def test_a_dry_run_says_how_many_and_shows_some(served: Served) -> None:
-    served.engine.letters.add(*[letter(number) for number in range(1, 9)])
+    ids = add_letters(served.tenant, 8)
     status, answer = await post(served, "/v1/dead-letters:redrive", {"queue": "default", "dry_run": True})
-    assert (status, answer["matched"], answer["done"], answer["up_to"]) == (200, 8, 0, "dl-99")
+    assert (status, answer["matched"], answer["done"], answer["up_to"]) == (200, 8, 0, ids[-1])
     assert len(answer["sample"]) == 5
-    assert len(served.engine.letters.letters) == 8
+    assert len(letter_ids(served.tenant)) == 8
     await post(served, "/v1/dead-letters:redrive", {"queue": "default", "up_to": answer["up_to"]})
-    assert served.engine.letters.asked[-1] == ("redrive", LetterFilter(queue="default", up_to=99))
+    [change] = served.engine.received(ChangeSome)
+    assert (change.action, change.filter) == (
+        "redrive",
+        LetterFilter(queue="default", up_to=number_of(ids[-1])),
+    )
 
 
 async def test_an_export_is_one_object_per_line_over_all_pages(served: Served) -> None:
-    served.engine.letters.add(*[letter(number) for number in range(1, 502)])
+    ids = add_letters(served.tenant, 501)
     async with served.http.get("/v1/dead-letters:export?queue=default") as response:
         assert response.status == 200
         assert response.content_type == "application/x-ndjson"
         lines = [json.loads(line) for line in (await response.text()).splitlines()]
-    assert [line["id"] for line in lines] == [f"dl-{number}" for number in range(501, 0, -1)]
+    assert [line["id"] for line in lines] == ids[::-1]
     async with served.http.get("/v1/dead-letters:export?inputs=1") as response:
         first = json.loads((await response.text()).splitlines()[0])
     assert first["inputs"] == {"order": {"n": 3}}

@@ -1,4 +1,4 @@
-"""/v1/executions over the memory engine: what is accepted, what is refused, and the form of both."""
+"""/v1/executions on a real engine: what is accepted, what is refused, and the form of both."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import json
 import math
 from typing import Any
 
+import aiohttp
 import pytest
 
 from node.errors import (
@@ -19,11 +20,13 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
-from tests.api_server import Served
+from tests.api_server import FAIL, HOLD, Served
+from tests.features.steering.test_signals import started as start_waiting
+from tests.transcripts import transcribed
+from tests.waiting import until
 from workflow.codec import decode, encode
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
-HOLD = {"nodes": [{"id": "a", "type": "hold", "data": {}}], "edges": []}
 
 
 async def post(served: Served, path: str, body: Any, **options: Any) -> tuple[int, dict[str, Any]]:
@@ -42,7 +45,7 @@ async def get(served: Served, path: str, **options: Any) -> tuple[int, dict[str,
 
 
 async def test_an_execution_that_ended_within_the_wait_answers_200_with_its_result(served: Served) -> None:
-    status, execution = await post(served, "/v1/executions", {"workflow": NUMBER, "wait_s": 5})
+    status, execution = await post(served, "/v1/executions", {"workflow": NUMBER, "wait_s": 60})
     assert status == 200
     assert execution["status"] == "completed"
     assert execution["node_results"] == {"a": 5}
@@ -56,15 +59,14 @@ async def test_an_execution_that_goes_on_answers_202_and_its_place(served: Serve
         execution = await response.json()
         assert response.status == 202
         assert response.headers["Location"] == f"/v1/executions/{execution['id']}"
-        assert execution["status"] == "running"
+        assert execution["status"] in ("running", "waiting")
         assert execution["finished_at"] is None
 
 
 async def test_the_wait_ends_when_the_execution_ends(served: Served) -> None:
     waiting = asyncio.create_task(post(served, "/v1/executions", {"workflow": HOLD, "wait_s": 60}))
-    while not served.engine.executions:
-        await asyncio.sleep(0)
-    await served.engine.finish(next(iter(served.engine.executions)))
+    await until(served.execution_ids)
+    served.finish(served.execution_ids()[0])
     status, execution = await waiting
     assert (status, execution["status"]) == (200, "completed")
 
@@ -96,14 +98,16 @@ async def test_the_idempotency_key_may_come_as_a_header(served: Served) -> None:
 
 async def test_a_key_in_quotes_is_the_one_without(served: Served) -> None:
     """The header is a string of structured fields. What it means for a start is the leader's to say."""
+    revisions = set()
     for key in ("k", '"k"'):
-        body = {"workflow": NUMBER, "idempotency_key": "k"}
+        body = {"wait_s": 60, "workflow": NUMBER, "idempotency_key": "k"}
         status, _ = await post(served, "/v1/executions", body, headers={"Idempotency-Key": key})
         assert status == 200
         async with served.http.put(
             "/v1/kv/a", json={"value": 1}, headers={"Idempotency-Key": key}
         ) as response:
-            assert (await response.json())["revision"] == 1
+            revisions.add((await response.json())["revision"])
+    assert len(revisions) == 1
 
 
 async def test_two_different_idempotency_keys_in_one_request_are_refused(served: Served) -> None:
@@ -144,38 +148,48 @@ async def test_a_header_that_is_no_utf_8_is_quoted_in_the_problem(served: Served
 
 
 async def test_non_finite_numbers_are_written_as_objects(served: Served) -> None:
-    workflow = {"nodes": [{"id": "a", "type": "number", "data": {"value": {"$float": "-Infinity"}}}]}
-    _, execution = await post(served, "/v1/executions", {"workflow": workflow, "wait_s": 1})
+    workflow = {
+        "language": 2,
+        "nodes": [{"id": "a", "type": "expression", "data": {"expression": "inputs.x"}}],
+    }
+    body = {"workflow": workflow, "inputs": {"x": {"$float": "-Infinity"}}, "wait_s": 60}
+    _, execution = await post(served, "/v1/executions", body)
     assert execution["final_output"] == {"$float": "-Infinity"}
 
 
 async def test_integral_floats_are_written_without_a_fraction(served: Served) -> None:
     workflow = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5.0}}]}
-    async with served.http.post("/v1/executions", json={"workflow": workflow, "wait_s": 1}) as response:
+    async with served.http.post("/v1/executions", json={"workflow": workflow, "wait_s": 60}) as response:
         assert b'"final_output":5,' in await response.read()
 
 
 async def test_a_failed_execution_is_an_answer_and_no_http_error(served: Served) -> None:
-    workflow = {"nodes": [{"id": "x", "type": "explode", "data": {}}]}
-    status, execution = await post(served, "/v1/executions", {"workflow": workflow, "wait_s": 1})
+    status, execution = await post(served, "/v1/executions", {"workflow": FAIL, "wait_s": 60})
     assert (status, execution["status"]) == (200, "failed")
     assert execution["error"] == {
-        "code": "step_failed",
-        "message": "error executing node x: boom",
+        "code": "broken",
+        "message": transcribed("boom"),
         "node": "x",
     }
 
 
 async def test_starts_of_one_turn_share_one_call_of_the_engine(served: Served) -> None:
-    served.engine.calls = 0
-    await asyncio.gather(*(post(served, "/v1/executions", {"workflow": NUMBER}) for _ in range(30)))
-    assert len(served.engine.executions) == 30
-    assert served.engine.calls < 30
+    async def start_all() -> None:
+        async with aiohttp.ClientSession(served.address) as http:
+            responses = await asyncio.gather(
+                *(http.post("/v1/executions", json={"workflow": NUMBER}) for _ in range(30))
+            )
+            for response in responses:
+                await response.read()
+
+    served.tenant.node.call(start_all)  # On the node's own event loop, the requests arrive together.
+    assert len(served.execution_ids()) == 30
+    assert served.engine.start_calls < 30
 
 
 async def test_the_fault_of_one_start_does_not_touch_its_neighbours(served: Served) -> None:
     good, bad = await asyncio.gather(
-        post(served, "/v1/executions", {"workflow": NUMBER}),
+        post(served, "/v1/executions", {"wait_s": 60, "workflow": NUMBER}),
         post(served, "/v1/executions", {"workflow": {"nodes": 3}}),
     )
     assert good[0] == 200
@@ -186,47 +200,47 @@ async def test_the_fault_of_one_start_does_not_touch_its_neighbours(served: Serv
 
 
 @pytest.mark.parametrize(
-    ("body", "code", "path", "words"),
+    ("body", "code", "path", "values"),
     [
-        (b"", "not_json", None, "empty"),
-        (b"nope", "not_json", None, "line 1, column 5"),
-        (b'{"workflow": {"a": nope}}', "not_json", None, "line 1, column 21"),
-        (b'{\n  "workflow": }', "not_json", None, "line 2"),
-        (b"\xff\xfe", "not_json", None, "not"),
-        (b"[]", "wrong_type", "", "expected an object, got an array"),
-        (b'"text"', "wrong_type", "", "got a string"),
-        (b"{}", "missing_field", "workflow", "either `workflow`"),
-        (b'{"workflow": {}, "workflow_id": "w"}', "invalid_value", "workflow", "both"),
-        (b'{"nodes": []}', "unknown_field", "nodes", "a payload goes into the field `workflow`"),
-        (b'{"workflow": {}, "inptus": {}}', "unknown_field", "inptus", "did you mean `inputs`?"),
+        (b"", "not_json", None, []),
+        (b"nope", "not_json", None, ["1", "5"]),
+        (b'{"workflow": {"a": nope}}', "not_json", None, ["1", "21"]),
+        (b'{\n  "workflow": }', "not_json", None, ["2"]),
+        (b"\xff\xfe", "not_json", None, []),
+        (b"[]", "wrong_type", "", []),
+        (b'"text"', "wrong_type", "", []),
+        (b"{}", "missing_field", "workflow", ["either `workflow`"]),
+        (b'{"workflow": {}, "workflow_id": "w"}', "invalid_value", "workflow", []),
+        (b'{"nodes": []}', "unknown_field", "nodes", []),
+        (b'{"workflow": {}, "inptus": {}}', "unknown_field", "inptus", []),
         (
             b'{"workflow": {}, "priority": "high"}',
             "wrong_type",
             "priority",
-            "expected an integer, got a string",
+            [],
         ),
-        (b'{"workflow": {}, "priority": 10}', "invalid_value", "priority", "<= 9"),
-        (b'{"workflow": {}, "wait_s": -1}', "invalid_value", "wait_s", ">= 0"),
-        (b'{"workflow": {}, "wait_s": 301}', "invalid_value", "wait_s", "<= 300"),
-        (b'{"workflow": {}, "tags": {"a": 1}}', "wrong_type", "tags[...]", "expected a string"),
-        (b'{"workflow": {}, "inputs": [1]}', "wrong_type", "inputs", "expected an object, got an array"),
-        (b'{"workflow": {}, "version": 1}', "invalid_value", "version", "workflow_id"),
-        (b'{"workflow_id": "a b"}', "invalid_value", "workflow_id", "regex"),
-        (b'{"workflow": {}, "idempotency_key": ""}', "invalid_value", "idempotency_key", "length >= 1"),
-        (b'{"workflow":' + b"[" * 200 + b"]" * 200 + b"}", "too_deep", None, "json_depth_max=104"),
-        (b'{"workflow":' + b"[" * 50_000 + b"]" * 50_000 + b"}", "too_deep", None, "json_depth_max"),
+        (b'{"workflow": {}, "priority": 10}', "invalid_value", "priority", ["<= 9"]),
+        (b'{"workflow": {}, "wait_s": -1}', "invalid_value", "wait_s", [">= 0"]),
+        (b'{"workflow": {}, "wait_s": 301}', "invalid_value", "wait_s", ["<= 300"]),
+        (b'{"workflow": {}, "tags": {"a": 1}}', "wrong_type", "tags[...]", []),
+        (b'{"workflow": {}, "inputs": [1]}', "wrong_type", "inputs", []),
+        (b'{"workflow": {}, "version": 1}', "invalid_value", "version", ["workflow_id"]),
+        (b'{"workflow_id": "a b"}', "invalid_value", "workflow_id", []),
+        (b'{"workflow": {}, "idempotency_key": ""}', "invalid_value", "idempotency_key", ["length >= 1"]),
+        (b'{"workflow":' + b"[" * 200 + b"]" * 200 + b"}", "too_deep", None, ["json_depth_max=104"]),
+        (b'{"workflow":' + b"[" * 50_000 + b"]" * 50_000 + b"}", "too_deep", None, ["json_depth_max"]),
     ],
 )
 async def test_a_wrong_body_is_a_400_that_names_the_place(
-    served: Served, body: bytes, code: str, path: str | None, words: str
+    served: Served, body: bytes, code: str, path: str | None, values: list[str]
 ) -> None:
     status, problem = await post(served, "/v1/executions", body)
     assert (status, problem["code"]) == (400, code), problem
-    assert words in problem["detail"]
+    assert problem["detail"] == transcribed(*values)
     assert problem["what_to_do"]
     if path is not None:
         assert problem["problems"][0]["path"] == path
-    assert not served.engine.executions
+    assert not served.execution_ids()
 
 
 @pytest.mark.parametrize(
@@ -242,19 +256,24 @@ async def test_a_wrong_body_is_a_400_that_names_the_place(
 async def test_half_a_surrogate_pair_becomes_the_replacement_character(
     served: Served, escaped: bytes, text: str
 ) -> None:
-    body = b'{"workflow":{"nodes":[{"id":"a","type":"text_input","data":{"text":"%b"}}]}}' % escaped
+    body = (
+        b'{"wait_s":60,"workflow":{"nodes":[{"id":"a","type":"text_input","data":{"text":"%b"}}]}}' % escaped
+    )
     status, execution = await post(served, "/v1/executions", body)
     assert (status, execution["final_output"]) == (200, text)
 
 
 async def test_a_byte_order_mark_before_the_body_is_no_mistake(served: Served) -> None:
-    body = b"\xef\xbb\xbf" + json.dumps({"workflow": NUMBER}).encode()
+    body = b"\xef\xbb\xbf" + json.dumps({"wait_s": 60, "workflow": NUMBER}).encode()
     assert (await post(served, "/v1/executions", body))[0] == 200
 
 
 async def test_brackets_inside_strings_are_not_nesting(served: Served) -> None:
     text = '\\"[{' * 300
-    body = b'{"workflow":{"nodes":[{"id":"a","type":"text_input","data":{"text":"%b"}}]}}' % text.encode()
+    body = (
+        b'{"wait_s":60,"workflow":{"nodes":[{"id":"a","type":"text_input","data":{"text":"%b"}}]}}'
+        % text.encode()
+    )
     status, execution = await post(served, "/v1/executions", body)
     assert (status, execution["final_output"]) == (200, '"[{' * 300)
 
@@ -314,15 +333,15 @@ async def test_a_batch_answers_in_order_and_each_start_for_itself(served: Served
     status, answer = await post(served, "/v1/executions:batch", body)
     assert status == 200
     first, second, third, fourth = answer["executions"]
-    assert first["status"] == "completed"
+    assert served.wait(first["id"])["final_output"] == 5
     assert second["problem"]["code"] == "workflow_invalid"
     assert third["problem"]["problems"][0]["path"] == "executions[2]"
-    assert fourth["status"] == "running"
+    assert fourth["finished_at"] is None
 
 
 async def test_a_batch_is_one_call_of_the_engine(served: Served) -> None:
     await post(served, "/v1/executions:batch", {"executions": [{"workflow": NUMBER}] * 100})
-    assert served.engine.calls == 1
+    assert served.engine.start_calls == 1
 
 
 async def test_the_place_of_a_mistake_in_a_batch_has_its_index(served: Served) -> None:
@@ -341,14 +360,14 @@ async def test_the_key_of_a_batch_makes_one_key_per_start(served: Served) -> Non
     body = {"executions": [{"workflow": NUMBER}, {"workflow": NUMBER}]}
     for _ in range(2):
         await post(served, "/v1/executions:batch", body, headers={"Idempotency-Key": "b"})
-    assert len(served.engine.executions) == 2
+    assert len(served.execution_ids()) == 2
 
 
 # --- reading ----------------------------------------------------------------------------------------------
 
 
 async def test_steps_are_shown_when_asked_for(served: Served) -> None:
-    _, started = await post(served, "/v1/executions", {"workflow": NUMBER})
+    _, started = await post(served, "/v1/executions", {"wait_s": 60, "workflow": NUMBER})
     _, plain = await get(served, f"/v1/executions/{started['id']}")
     _, full = await get(served, f"/v1/executions/{started['id']}?steps=1")
     assert "steps" not in plain
@@ -387,12 +406,14 @@ async def test_a_wrong_query_is_a_400_that_names_the_parameter(served: Served, q
 
 async def test_a_list_is_filtered_and_paged(served: Served) -> None:
     for number in range(5):
-        await post(served, "/v1/executions", {"workflow": NUMBER, "tags": {"n": str(number % 2)}})
+        await post(
+            served, "/v1/executions", {"wait_s": 60, "workflow": NUMBER, "tags": {"n": str(number % 2)}}
+        )
         await asyncio.sleep(0.002)
     _, first = await get(served, "/v1/executions?limit=2&status=completed")
     _, second = await get(served, f"/v1/executions?limit=3&cursor={first['cursor']}")
     ids = [item["id"] for item in first["executions"] + second["executions"]]
-    assert ids == sorted(served.engine.executions, reverse=True)
+    assert ids == sorted(served.execution_ids(), reverse=True)
     assert second["cursor"] is None
     _, tagged = await get(served, "/v1/executions?tag=n:1")
     assert len(tagged["executions"]) == 2
@@ -411,15 +432,13 @@ async def test_a_list_takes_every_form_of_a_time(served: Served) -> None:
 
 
 async def test_history_pages(served: Served) -> None:
-    _, started = await post(served, "/v1/executions", {"workflow": NUMBER})
+    _, started = await post(served, "/v1/executions", {"wait_s": 60, "workflow": NUMBER})
     path = f"/v1/executions/{started['id']}/history"
     _, first = await get(served, f"{path}?limit=1")
     assert ([event["seq"] for event in first["events"]], first["next_after"]) == ([1], 1)
     _, second = await get(served, f"{path}?after=1")
-    assert ([event["type"] for event in second["events"]], second["next_after"]) == (
-        ["execution_completed"],
-        None,
-    )
+    assert [(event["seq"], event["type"]) for event in second["events"]] == served.history(started["id"])[1:]
+    assert (second["events"][-1]["type"], second["next_after"]) == ("execution_completed", None)
 
 
 # --- cancelling -------------------------------------------------------------------------------------------
@@ -427,14 +446,13 @@ async def test_history_pages(served: Served) -> None:
 
 async def test_cancel_takes_an_empty_body_or_a_reason(served: Served) -> None:
     for options in ({}, {"json": {"reason": "enough"}}, {"data": b""}):
-        _, started = await post(served, "/v1/executions", {"workflow": HOLD})
-        async with served.http.post(f"/v1/executions/{started['id']}/cancel", **options) as response:
-            assert response.status == 200
-            assert (await response.json())["status"] == "cancelled"
+        execution_id = await start_waiting(served, HOLD)
+        async with served.http.post(f"/v1/executions/{execution_id}/cancel", **options) as response:
+            assert (response.status, (await response.json())["status"]) == (200, "cancelled")
 
 
 async def test_cancelling_what_has_ended_is_a_409(served: Served) -> None:
-    _, started = await post(served, "/v1/executions", {"workflow": NUMBER})
+    _, started = await post(served, "/v1/executions", {"wait_s": 60, "workflow": NUMBER})
     status, problem = await post(served, f"/v1/executions/{started['id']}/cancel", {})
     assert (status, problem["code"]) == (409, "conflict")
 

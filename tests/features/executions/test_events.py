@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-from pathlib import Path
 from typing import Any
 
 import aiohttp
 
 from node.api.server import ApiSettings
-from tests.api_server import Served, serve
+from tests.api_server import HOLD, Served, serve
+from tests.embedded_node import Tenant
+from tests.waiting import until
 
-HOLD = {"workflow": {"nodes": [{"id": "a", "type": "hold", "data": {}}]}}
-NUMBER = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
+START_HOLD = {"workflow": HOLD}
+NUMBER = {"wait_s": 60, "workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
 
 
 async def started(served: Served, body: Any) -> str:
@@ -35,47 +35,50 @@ def parse(text: str) -> list[tuple[int, str]]:
 
 
 async def test_a_stream_has_what_was_and_what_comes_and_ends_with_the_execution(served: Served) -> None:
-    execution_id = await started(served, HOLD)
+    execution_id = await started(served, START_HOLD)
     async with served.http.get(f"/v1/executions/{execution_id}/events") as response:
         assert response.content_type == "text/event-stream"
         await response.content.readuntil(b"execution_accepted")
-        await served.engine.finish(execution_id)
+        served.finish(execution_id)
         rest = (await response.read()).decode()
     assert "event: execution_completed" in rest
 
 
 async def test_a_stream_goes_on_after_the_last_event_id(served: Served) -> None:
-    execution_id = await started(served, HOLD)
-    await served.engine.finish(execution_id)
+    execution_id = await started(served, START_HOLD)
+    served.finish(execution_id)
     path = f"/v1/executions/{execution_id}/events"
+    events = served.history(execution_id)
+    assert (events[0], events[-1]) == ((1, "execution_accepted"), (len(events), "execution_completed"))
     async with served.http.get(path) as response:
-        assert parse(await response.text()) == [(1, "execution_accepted"), (2, "execution_completed")]
+        assert parse(await response.text()) == events
     for options in ({"headers": {"Last-Event-ID": "1"}}, {"params": {"after": "1"}}):
         async with served.http.get(path, **options) as response:
-            assert parse(await response.text()) == [(2, "execution_completed")]
+            assert parse(await response.text()) == events[1:]
 
 
 async def test_nothing_more_to_come_is_a_204_so_that_browsers_stop_asking(served: Served) -> None:
     execution_id = await started(served, NUMBER)
     async with served.http.get(
-        f"/v1/executions/{execution_id}/events", headers={"Last-Event-ID": "2"}
+        f"/v1/executions/{execution_id}/events",
+        headers={"Last-Event-ID": str(len(served.history(execution_id)))},
     ) as response:
         assert response.status == 204
 
 
-async def test_a_silent_stream_sends_comments(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, heartbeat_s=0.01)) as served:
-        execution_id = await started(served, HOLD)
+async def test_a_silent_stream_sends_comments(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, heartbeat_s=0.01)) as served:
+        execution_id = await started(served, START_HOLD)
         async with served.http.get(f"/v1/executions/{execution_id}/events") as response:
             await response.content.readuntil(b": still here\n\n")
             await response.content.readuntil(b": still here\n\n")
-            await served.engine.finish(execution_id)
+            served.finish(execution_id)
             assert "execution_completed" in await response.text()
 
 
-async def test_streams_have_a_bound_and_give_their_place_back(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, streams_max=1, heartbeat_s=60.0)) as served:
-        path = f"/v1/executions/{await started(served, HOLD)}/events"
+async def test_streams_have_a_bound_and_give_their_place_back(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, streams_max=1, heartbeat_s=60.0)) as served:
+        path = f"/v1/executions/{await started(served, START_HOLD)}/events"
         async with aiohttp.ClientSession(base_url=served.address) as other:
             first = await other.get(path)
             await first.content.readuntil(b"execution_accepted")
@@ -83,9 +86,8 @@ async def test_streams_have_a_bound_and_give_their_place_back(tmp_path: Path) ->
                 assert second.status == 429
                 assert (await second.json(content_type=None))["limit"] == "streams_max"
             first.close()
-        async with asyncio.timeout(5):  # long before the heartbeat would find that the first client has gone
-            while served.api.counters.streams:
-                await asyncio.sleep(0.005)
+        # The stream must end long before a heartbeat would reveal that the client has gone.
+        await until(lambda: not served.api.counters.streams, timeout_s=5)
 
 
 async def test_a_wrong_last_event_id_is_a_400(served: Served) -> None:

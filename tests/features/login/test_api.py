@@ -16,8 +16,11 @@ from node.api.access_settings import AccessSettings
 from node.api.authentication import Authenticator
 from node.api.issuer import FRESH_AGE_S_MAX, Issuer
 from node.api.jwt_tokens import JwtTokens
-from tests.api_server import Served, serve
+from tests.api_server import DEAD, Served, serve
+from tests.embedded_node import Tenant
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, Person, free_port, issuer
+from tests.transcripts import transcribed
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(
     NODE_JS is None, reason=f"no OAuth server: npm install --prefix {PLACE.name} oidc-provider in build/tools"
@@ -26,14 +29,14 @@ pytestmark = pytest.mark.skipif(
 
 @contextlib.asynccontextmanager
 async def served_with(
-    folder: Path, address: str, *, secret_file: Path | None = None, grant: str = "anns=operator@shop"
+    tenant: Tenant, address: str, *, secret_file: Path | None = None, grant: str = "anns=operator@shop"
 ) -> AsyncIterator[Served]:
     settings = AccessSettings(
         oidc_issuer=address, oidc_client_id=CLIENT, oidc_grants=(grant,), oidc_client_secret_file=secret_file
     )
     tokens = JwtTokens(settings)
     authenticator = Authenticator(jwt=tokens)
-    async with serve(folder, authenticator=authenticator, issuer=Issuer(settings, tokens)) as served:
+    async with serve(tenant, authenticator=authenticator, issuer=Issuer(settings, tokens)) as served:
         yield served
 
 
@@ -47,20 +50,23 @@ async def visit(person: Person, address: str) -> str:
 
 
 async def finished(served: Served, begun: Any) -> tuple[int, Any]:
-    """What comes when the command need not wait any more."""
-    while True:
-        status, answer = await post(served, "/device:finish", {"device_code": begun["device_code"]})
-        if status != 202:
-            return status, answer
-        await asyncio.sleep(0.05)
+    """Poll a device login until it is no longer pending."""
+
+    async def poll() -> tuple[int, Any] | None:
+        status, response = await post(served, "/device:finish", {"device_code": begun["device_code"]})
+        return None if status == 202 else (status, response)
+
+    return await until(poll, every_s=0.05)
 
 
 @pytest.mark.parametrize("secret", ["", "s3cret/+ %2F&="])
-async def test_a_command_logs_in_by_a_code_that_somebody_enters(tmp_path: Path, secret: str) -> None:
+async def test_a_command_logs_in_by_a_code_that_somebody_enters(
+    tenant: Tenant, tmp_path: Path, secret: str
+) -> None:
     file = tmp_path / "secret"
     file.write_text(f"{secret}\n")
     with issuer(free_port(), secret=secret) as address:
-        async with served_with(tmp_path, address, secret_file=file if secret else None) as served:
+        async with served_with(tenant, address, secret_file=file if secret else None) as served:
             status, begun = await post(served, "/device")
             assert status == 200
             assert begun["address"].startswith(address)
@@ -74,15 +80,15 @@ async def test_a_command_logs_in_by_a_code_that_somebody_enters(tmp_path: Path, 
             async with served.http.get("/v1/whoami", headers=headers) as response:
                 who = await response.json()
             assert (who["subject"], who["role"], who["tenant"]) == ("jwt:ann", "operator", "shop")
-            told = [(each.caller.subject, each.caller.tenant, each.action) for each in served.audit.told]
+            told = [(each.caller.subject, each.caller.tenant, each.action) for each in served.audited]
             assert told == [("jwt:ann", "shop", "finishDeviceLogin"), ("jwt:ann", "shop", "useLogin")]
             status, again = await finished(served, begun)
             assert (status, again["code"]) == (410, "login_expired")
 
 
-async def test_a_login_is_renewed_until_it_is_ended(tmp_path: Path) -> None:
+async def test_a_login_is_renewed_until_it_is_ended(tenant: Tenant) -> None:
     with issuer(free_port()) as address:
-        async with served_with(tmp_path, address) as served:
+        async with served_with(tenant, address) as served:
             _, begun = await post(served, "/device")
             await visit(Person("ann"), begun["address_with_code"])
             _, first = await finished(served, begun)
@@ -94,9 +100,9 @@ async def test_a_login_is_renewed_until_it_is_ended(tmp_path: Path) -> None:
                 {"revoked": True},
             )
             status, answer = await post(served, ":renew", {"refresh_token": second["refresh_token"]})
-            assert (status, answer["code"], answer["what_to_do"]) == (410, "login_expired", "Log in again.")
+            assert (status, answer["code"], answer["what_to_do"]) == (410, "login_expired", transcribed())
             assert (await post(served, ":end", {"refresh_token": "unknown"}))[0] == 200
-            assert [(each.caller.subject, each.action, each.outcome) for each in served.audit.told] == [
+            assert [(each.caller.subject, each.action, each.outcome) for each in served.audited] == [
                 ("jwt:ann", "finishDeviceLogin", "done"),
                 ("jwt:ann", "renewLogin", "done"),
                 ("jwt:ann", "endLogin", "done"),
@@ -105,47 +111,47 @@ async def test_a_login_is_renewed_until_it_is_ended(tmp_path: Path) -> None:
             ]
 
 
-async def test_who_refuses_or_waits_too_long_is_told_so(tmp_path: Path) -> None:
+async def test_who_refuses_or_waits_too_long_is_told_so(tenant: Tenant) -> None:
     with issuer(free_port()) as address:
-        async with served_with(tmp_path / "refuses", address) as served:
+        async with served_with(tenant, address) as served:
             _, begun = await post(served, "/device")
             await visit(Person("ann", refuses=True), begun["address_with_code"])
             status, answer = await finished(served, begun)
-            assert (status, answer["detail"]) == (403, "the login was refused in the browser")
+            assert (status, answer["detail"]) == (403, transcribed())
     with issuer(free_port(), device_s=1) as address:
-        async with served_with(tmp_path / "waits", address) as served:
+        async with served_with(tenant, address) as served:
             _, begun = await post(served, "/device")
             status, answer = await finished(served, begun)
-            assert (status, answer["detail"]) == (410, "nobody has entered the code in time")
+            assert (status, answer["detail"]) == (410, transcribed())
 
 
-async def test_who_has_no_role_here_learns_it_at_once(tmp_path: Path) -> None:
+async def test_who_has_no_role_here_learns_it_at_once(tenant: Tenant) -> None:
     with issuer(free_port()) as address:
-        async with served_with(tmp_path, address) as served:
+        async with served_with(tenant, address) as served:
             _, begun = await post(served, "/device")
             await visit(Person("eve"), begun["address_with_code"])
             status, answer = await finished(served, begun)
             assert (status, answer["code"]) == (403, "forbidden")
-            assert "jwt:eve is known, and nothing in its claim 'groups'" in answer["detail"]
-            (told,) = served.audit.told
+            assert answer["detail"] == transcribed()
+            (told,) = served.audited
             assert (told.caller.subject, told.outcome) == ("jwt:eve", "forbidden")
 
 
-async def test_an_issuer_without_the_device_flow_is_told_with_what_to_do(tmp_path: Path) -> None:
+async def test_an_issuer_without_the_device_flow_is_told_with_what_to_do(tenant: Tenant) -> None:
     with issuer(free_port(), device_flow=False) as address:
-        async with served_with(tmp_path, address) as served:
+        async with served_with(tenant, address) as served:
             status, answer = await post(served, "/device")
             assert (status, answer["detail"]) == (
                 501,
-                f"{address} has no device flow, by which commands log in",
+                transcribed(address),
             )
             assert "access create NAME" in answer["what_to_do"]
 
 
-async def test_the_console_logs_in_by_a_code_that_is_good_once_and_for_its_own_tab(tmp_path: Path) -> None:
+async def test_the_console_logs_in_by_a_code_that_is_good_once_and_for_its_own_tab(tenant: Tenant) -> None:
     port = free_port()
     address = f"http://127.0.0.1:{port}"
-    async with served_with(tmp_path, address) as served:
+    async with served_with(tenant, address) as served:
         page = {"Origin": served.address}
         home = f"{served.address}/"
         with issuer(port, home):
@@ -175,9 +181,9 @@ async def test_the_console_logs_in_by_a_code_that_is_good_once_and_for_its_own_t
 
 
 @pytest.mark.parametrize("flow", ["device", "browser"])
-async def test_for_a_fresh_login_the_issuer_asks_even_whom_it_knows(tmp_path: Path, flow: str) -> None:
+async def test_for_a_fresh_login_the_issuer_asks_even_whom_it_knows(tenant: Tenant, flow: str) -> None:
     port = free_port()
-    async with served_with(tmp_path, f"http://127.0.0.1:{port}") as served:
+    async with served_with(tenant, f"http://127.0.0.1:{port}") as served:
         page, home = {"Origin": served.address}, f"{served.address}/"
         person = Person("ann", home=home)
 
@@ -207,10 +213,10 @@ async def test_for_a_fresh_login_the_issuer_asks_even_whom_it_knows(tmp_path: Pa
             assert (await post(served, f"/{flow}?fresh=please", **page))[0] == 400
 
 
-async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tmp_path: Path) -> None:
+async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tenant: Tenant) -> None:
     port = free_port()
     token = {"refresh_token": "r"}
-    async with served_with(tmp_path, f"http://127.0.0.1:{port}") as served:
+    async with served_with(tenant, f"http://127.0.0.1:{port}") as served:
 
         async def all_answer_503() -> None:
             for path, body in (("/device", None), (":renew", token), (":end", token)):
@@ -224,21 +230,21 @@ async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tmp_p
 
 
 @pytest.mark.parametrize("origin", ["https://evil.example.org", "null", ""])
-async def test_no_other_page_begins_a_login(tmp_path: Path, origin: str) -> None:
-    async with served_with(tmp_path, "http://127.0.0.1:1") as served:
+async def test_no_other_page_begins_a_login(tenant: Tenant, origin: str) -> None:
+    async with served_with(tenant, f"http://{DEAD}") as served:
         status, answer = await post(served, "/browser", **({"Origin": origin} if origin else {}))
         assert (status, answer["code"]) == (403, "cross_origin")
 
 
-async def test_one_address_begins_so_many_logins_a_second(tmp_path: Path) -> None:
-    async with served_with(tmp_path, "http://127.0.0.1:1") as served:
+async def test_one_address_begins_so_many_logins_a_second(tenant: Tenant) -> None:
+    async with served_with(tenant, f"http://{DEAD}") as served:
         answers = [await post(served, ":renew", {"refresh_token": "r"}) for _ in range(30)]
     assert {status for status, _ in answers} == {429, 503}
     assert {answer.get("limit") for status, answer in answers if status == 429} == {"logins_per_s_max"}
 
 
-async def test_a_node_without_an_issuer_says_what_to_do(tmp_path: Path) -> None:
-    async with serve(tmp_path) as served:
+async def test_a_node_without_an_issuer_says_what_to_do(tenant: Tenant) -> None:
+    async with serve(tenant) as served:
         async with served.http.get("/v1/login") as response:
             assert await response.json() == {"issuer": None}
         status, answer = await post(served, "/device")

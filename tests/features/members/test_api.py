@@ -1,21 +1,25 @@
-"""/v1/cluster over a small cluster in memory: forms of the answers, refusals, and backups that break off."""
+"""Tests the responses and errors of /v1/cluster, and backups that break off."""
 
 from __future__ import annotations
 
-import asyncio
 import json
-from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import jsonschema
 import pytest
+from msgspec.structs import replace
 
-from node.cluster.admin import ClusterAdmin
 from node.errors import Unavailable
 from node.sites import Site
-from tests.api_cluster import MemoryCluster
+from tests.api_cluster import leader as leader
+from tests.api_cluster import members_of, override_member, serve_member, settled
+from tests.api_cluster import rig as rig
 from tests.api_server import Served, serve
+from tests.cluster_rig import Rig
+from tests.embedded_node import Tenant
+from tests.waiting import until
 
 
 async def call(served: Served, method: str, path: str, body: Any = None) -> tuple[int, Any]:
@@ -24,106 +28,103 @@ async def call(served: Served, method: str, path: str, body: Any = None) -> tupl
         return response.status, json.loads(content) if content else None
 
 
-def test_the_cluster_in_memory_has_the_face_of_the_real_one() -> None:
-    admin: ClusterAdmin = MemoryCluster().seen_from("n1")
-    assert admin is not None
-
-
 async def test_the_cluster_is_told_in_one_answer_with_the_clock_of_the_node_that_was_asked(
-    served: Served,
+    leader: Served,
 ) -> None:
-    status, answer = await call(served, "GET", "/v1/cluster")
+    status, answer = await call(leader, "GET", "/v1/cluster")
     assert status == 200
     assert (answer["leader_id"], answer["losses_survived"], answer["members"]) == ("n1", 1, 4)
     assert answer["answered_by"] == "n1"
     assert answer["time"].startswith("20")
 
 
-async def test_members_come_leader_first_and_workers_last(served: Served) -> None:
-    served.cluster.change("n1", vote="voter")
-    served.cluster.change("n3", vote="leader")
-    _, answer = await call(served, "GET", "/v1/cluster/members")
+async def test_members_come_leader_first_and_workers_last(leader: Served) -> None:
+    await call(leader, "POST", "/v1/cluster/leadership", {"to": "n3"})
+    override_member(leader, "n3", joined_at=1_800_000_000.0)
+    _, answer = await call(leader, "GET", "/v1/cluster/members")
     assert [member["id"] for member in answer["members"]] == ["n3", "n1", "n2", "w4aa"]
     assert answer["members"][0]["joined_at"] == "2027-01-15T08:00:00.000Z"
 
 
-async def test_a_drain_is_put_on_and_taken_back(served: Served) -> None:
+async def test_a_drain_is_put_on_and_taken_back(leader: Served) -> None:
     for body, draining in ((None, True), ({"on": False}, False), ({"on": True}, True), ({}, True)):
-        status, answer = await call(served, "POST", "/v1/cluster/members/n2/drain", body)
+        status, answer = await call(leader, "POST", "/v1/cluster/members/n2/drain", body)
         assert (status, answer["draining"]) == (202, draining)
-    status, answer = await call(served, "POST", "/v1/cluster/members/host2%3A7411/drain")
+    status, answer = await call(leader, "POST", "/v1/cluster/members/n2.test%3A7411/drain")
     assert (status, answer["id"]) == (202, "n2")
 
 
-async def test_a_drain_may_have_a_deadline_of_up_to_a_day(served: Served) -> None:
-    status, answer = await call(served, "POST", "/v1/cluster/members/n2/drain", {"within_s": 25})
+async def test_a_drain_may_have_a_deadline_of_up_to_a_day(leader: Served) -> None:
+    status, answer = await call(leader, "POST", "/v1/cluster/members/n2/drain", {"within_s": 25})
     assert (status, answer["draining"], answer["gone_by"][-1]) == (202, True, "Z")
     for body in ({"within_s": -1}, {"within_s": 86_401}, {"within_s": 5, "on": False}):
-        status, problem = await call(served, "POST", "/v1/cluster/members/n2/drain", body)
+        status, problem = await call(leader, "POST", "/v1/cluster/members/n2/drain", body)
         assert (status, "within_s" in str(problem)) == (400, True)
 
 
-async def test_a_pause_is_put_on_and_taken_back(served: Served) -> None:
+async def test_a_pause_is_put_on_and_taken_back(leader: Served) -> None:
     body = {"by": "ann", "reason": "look"}
-    status, answer = await call(served, "POST", "/v1/cluster/members/n2/pause", body)
+    status, answer = await call(leader, "POST", "/v1/cluster/members/n2/pause", body)
     assert (status, answer["paused"], answer["paused_by"], answer["paused_reason"]) == (
         202,
         True,
-        "ann",
+        "anonymous",  # The node records the authenticated caller, not the claimed name.
         "look",
     )
+    assert answer["claimed_by"] == "ann"
     assert answer["paused_since"].endswith("Z")
-    status, answer = await call(served, "POST", "/v1/cluster/members/n2/pause", {"on": False})
+    status, answer = await call(leader, "POST", "/v1/cluster/members/n2/pause", {"on": False})
     assert (status, answer["paused"], answer["paused_since"]) == (202, False, None)
 
 
-async def test_a_prefix_that_fits_several_nodes_and_a_name_that_fits_none_are_refused(served: Served) -> None:
-    status, answer = await call(served, "POST", "/v1/cluster/members/n/drain")
-    assert (status, answer["code"]) == (422, "request_invalid")
-    status, answer = await call(served, "POST", "/v1/cluster/members/x/drain")
+async def test_a_prefix_that_fits_several_nodes_and_a_name_that_fits_none_are_refused(leader: Served) -> None:
+    status, answer = await call(leader, "POST", "/v1/cluster/members/n/drain")
+    assert (status, answer["code"]) == (400, "request_invalid")
+    status, answer = await call(leader, "POST", "/v1/cluster/members/x/drain")
     assert (status, answer["code"]) == (404, "not_found")
     assert "/v1/cluster/members" in answer["what_to_do"]
-    status, answer = await call(served, "DELETE", "/v1/cluster/tokens/x")
+    status, answer = await call(leader, "DELETE", "/v1/cluster/tokens/x")
     assert (status, answer["code"]) == (404, "not_found")
     assert "/v1/cluster/tokens" in answer["what_to_do"]
-    status, answer = await call(served, "POST", f"/v1/cluster/members/{'x' * 301}/drain")
+    status, answer = await call(leader, "POST", f"/v1/cluster/members/{'x' * 301}/drain")
     assert (status, answer["code"]) == (400, "invalid_value")
-    assert served.cluster.calls.count("drain") == 2
+    assert leader.admin.calls.count("drain") == 2
 
 
-async def test_a_live_node_is_removed_by_force_only(served: Served) -> None:
-    status, answer = await call(served, "DELETE", "/v1/cluster/members/w4")
+async def test_a_live_node_is_removed_by_force_only(leader: Served) -> None:
+    status, answer = await call(leader, "DELETE", "/v1/cluster/members/w4")
     assert (status, answer["code"]) == (409, "conflict")
     assert answer["what_to_do"] == "", "the detail says it"
-    status, answer = await call(served, "DELETE", "/v1/cluster/members/w4?force=maybe")
+    status, answer = await call(leader, "DELETE", "/v1/cluster/members/w4?force=maybe")
     assert (status, answer["code"]) == (400, "invalid_query")
-    assert (await call(served, "DELETE", "/v1/cluster/members/w4?force=1"))[0] == 204
-    assert served.cluster.removed == [("w4aa", True)]
+    assert (await call(leader, "DELETE", "/v1/cluster/members/w4?force=1"))[0] == 204
+    assert "w4aa" not in members_of(leader)
 
 
-async def test_a_node_is_revoked_and_keys_are_replaced(served: Served) -> None:
-    assert (await call(served, "DELETE", "/v1/cluster/members/w4?revoke=1"))[0] == 204
-    assert served.cluster.revoked == ["w4aa"]
-    served.cluster.trust = "n3 lacks the new CA"
-    async with served.http.post("/v1/cluster/trust", json={"replace": "ca"}) as response:
+async def test_a_node_is_revoked_and_keys_are_replaced(leader: Served) -> None:
+    assert (await call(leader, "DELETE", "/v1/cluster/members/w4?revoke=1"))[0] == 204
+    assert (leader.admin.calls, "w4aa" in members_of(leader)) == (["revoke"], False)
+    leader.admin.replace_trust = AsyncMock(return_value="n3 lacks the new CA")
+    async with leader.http.post("/v1/cluster/trust", json={"replace": "ca"}) as response:
         assert (response.status, await response.json()) == (202, {"trust": "n3 lacks the new CA"})
-    async with served.http.post("/v1/cluster/trust", json={"replace": "everything"}) as response:
+    async with leader.http.post("/v1/cluster/trust", json={"replace": "everything"}) as response:
         assert response.status == 400
-    assert served.cluster.replaced == [("ca", False)]
+    leader.admin.replace_trust.assert_awaited_once_with("ca", finish=False)
 
 
-async def test_leave_is_about_the_node_that_was_asked(tmp_path: Path) -> None:
-    cluster = MemoryCluster()
-    async with serve(tmp_path, cluster=cluster, node_id="n2") as second:
+async def test_leave_is_about_the_node_that_was_asked(tenant: Tenant, rig: Rig) -> None:
+    async with serve_member(tenant, rig, "n2") as second:
         status, answer = await call(second, "POST", "/v1/cluster/leave")
     assert (status, answer) == (202, {"leaving": "n2"})
-    assert cluster.left == ["n2"]
+    assert await until(lambda: [name for name, node in rig.nodes.items() if node.left]) == ["n2"]
 
 
-async def test_leadership_goes_where_it_is_told_or_to_any_other_voter(served: Served) -> None:
-    assert await call(served, "POST", "/v1/cluster/leadership", {"to": "n3"}) == (200, {"leader_id": "n3"})
-    assert await call(served, "POST", "/v1/cluster/leadership") == (200, {"leader_id": "n1"})
-    status, answer = await call(served, "POST", "/v1/cluster/leadership", {"to": "w4aa"})
+async def test_leadership_goes_where_it_is_told_or_to_any_other_voter(leader: Served) -> None:
+    assert await call(leader, "POST", "/v1/cluster/leadership", {"to": "n3"}) == (200, {"leader_id": "n3"})
+    await settled(leader)
+    status, answer = await call(leader, "POST", "/v1/cluster/leadership")
+    assert (status, answer) in ((200, {"leader_id": "n1"}), (200, {"leader_id": "n2"}))
+    status, answer = await call(leader, "POST", "/v1/cluster/leadership", {"to": "w4aa"})
     assert (status, answer["code"]) == (409, "conflict")
 
 
@@ -161,18 +162,18 @@ async def test_bodies_that_are_wrong_are_refused_before_anybody_is_asked(
 ) -> None:
     status, answer = await call(served, "POST", path, body)
     assert (status, answer["code"]) == (400, code)
-    assert served.cluster.calls == []
+    assert served.admin.calls == []
 
 
 async def test_another_origins_page_cannot_make_a_token(served: Served) -> None:
     headers = {"Origin": "http://evil.example"}
     async with served.http.post("/v1/cluster/tokens", json={}, headers=headers) as response:
         assert response.status == 403
-    assert served.cluster.calls == []
+    assert served.admin.calls == []
 
 
 async def test_without_a_leader_every_route_is_503_with_retry_after(served: Served) -> None:
-    served.cluster.fail_with = Unavailable("the cluster has had no leader for 10 s")
+    served.admin.fail_with = Unavailable("the cluster has had no leader for 10 s")
     for method, path in (
         ("GET", "/v1/cluster"),
         ("GET", "/v1/cluster/members"),
@@ -188,23 +189,24 @@ async def test_without_a_leader_every_route_is_503_with_retry_after(served: Serv
 
 
 async def test_a_backup_is_streamed_whole(served: Served) -> None:
+    served.admin.backup_parts = [b"head", b"", b"body" * 1000, b"tail"]
     async with served.http.get("/v1/cluster/backup") as response:
         assert response.content_type == "application/octet-stream"
         assert await response.read() == b"head" + b"body" * 1000 + b"tail"
-    assert served.cluster.backups_closed == 1
+    assert await until(lambda: served.admin.backups_closed) == 1
 
 
 async def test_a_backup_that_fails_half_way_is_cut_off_and_never_looks_whole(served: Served) -> None:
-    served.cluster.backup_parts = [b"head", Unavailable("the leader has gone")]
+    served.admin.backup_parts = [b"head", Unavailable("the leader has gone")]
     async with served.http.get("/v1/cluster/backup") as response:
         assert response.status == 200
         with pytest.raises(aiohttp.ClientPayloadError):
             await response.read()
-    assert served.cluster.backups_closed == 1
+    assert await until(lambda: served.admin.backups_closed) == 1
 
 
 async def test_a_backup_that_cannot_begin_is_a_problem(served: Served) -> None:
-    served.cluster.backup_parts = [Unavailable("no leader")]
+    served.admin.backup_parts = [Unavailable("no leader")]
     status, answer = await call(served, "GET", "/v1/cluster/backup")
     assert (status, answer["code"]) == (503, "unavailable")
 
@@ -212,22 +214,20 @@ async def test_a_backup_that_cannot_begin_is_a_problem(served: Served) -> None:
 async def test_head_of_a_backup_reads_nothing(served: Served) -> None:
     async with served.http.head("/v1/cluster/backup") as response:
         assert response.status == 200
-    assert served.cluster.calls == []
+    assert served.admin.calls == []
 
 
-async def test_more_backups_than_the_bound_are_refused_and_a_place_comes_back(tmp_path: Path) -> None:
-    async with serve(tmp_path) as served:
-        served.cluster.backup_parts = [b"x" * 1_000_000] * 40  # more than all buffers on the way
+async def test_more_backups_than_the_bound_are_refused_and_a_place_comes_back(tenant: Tenant) -> None:
+    async with serve(tenant) as served:
+        served.admin.backup_parts = [b"x" * 1_000_000] * 40  # more than all buffers on the way
         slow = await served.http.get("/v1/cluster/backup")
         status, answer = await call(served, "GET", "/v1/cluster/backup")
         assert (status, answer["limit"]) == (429, "backups_max")
         slow.close()
-        async with asyncio.timeout(10):
-            while not served.cluster.backups_closed:
-                await asyncio.sleep(0.002)
-        served.cluster.backup_parts = [Unavailable("no leader")]
+        await until(lambda: served.admin.backups_closed)
+        served.admin.backup_parts = [Unavailable("no leader")]
         assert (await call(served, "GET", "/v1/cluster/backup"))[0] == 503
-        served.cluster.backup_parts = [b"all"]
+        served.admin.backup_parts = [b"all"]
         async with served.http.get("/v1/cluster/backup") as response:
             assert await response.read() == b"all"
 
@@ -240,8 +240,8 @@ async def test_more_backups_than_the_bound_are_refused_and_a_place_comes_back(tm
     [
         ("get", "/v1/cluster", "/v1/cluster"),
         ("get", "/v1/cluster/members", "/v1/cluster/members"),
-        ("post", "/v1/cluster/members/{id}/drain", "/v1/cluster/members/n1/drain"),
-        ("post", "/v1/cluster/members/{id}/pause", "/v1/cluster/members/n1/pause"),
+        ("post", "/v1/cluster/members/{id}/drain", "/v1/cluster/members/w4aa/drain"),
+        ("post", "/v1/cluster/members/{id}/pause", "/v1/cluster/members/w4aa/pause"),
         ("delete", "/v1/cluster/members/{id}", "/v1/cluster/members/n1"),
         ("post", "/v1/cluster/leave", "/v1/cluster/leave"),
         ("post", "/v1/cluster/leadership", "/v1/cluster/leadership"),
@@ -249,11 +249,15 @@ async def test_more_backups_than_the_bound_are_refused_and_a_place_comes_back(tm
         ("get", "/v1/cluster/tokens", "/v1/cluster/tokens"),
     ],
 )
-async def test_answers_keep_to_their_schemas(served: Served, method: str, template: str, path: str) -> None:
-    served.cluster.change("n1", labels=Site("eu", True, "us").labels())  # so that it has every field
-    await call(served, "POST", "/v1/cluster/tokens")
-    document = (await call(served, "GET", "/v1/openapi.json"))[1]
-    async with served.http.request(method, path) as response:
+async def test_answers_keep_to_their_schemas(leader: Served, method: str, template: str, path: str) -> None:
+    witness = replace(
+        members_of(leader)["w4aa"], labels=Site("eu", True, "us").labels()
+    )  # It has every field.
+    leader.admin.drain = leader.admin.pause = AsyncMock(return_value=witness)
+    override_member(leader, "w4aa", labels=witness.labels)
+    await call(leader, "POST", "/v1/cluster/tokens")
+    document = (await call(leader, "GET", "/v1/openapi.json"))[1]
+    async with leader.http.request(method, path) as response:
         described = document["paths"][template][method]["responses"][str(response.status)]
         schema = described["content"][response.content_type]["schema"]
         content = json.loads(await response.read())

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from node.errors import Overloaded, RequestInvalid
-from tests.api_server import Served, serve
+from node.features.original.questions import SetNamedClient
+from tests.api_server import HOLD, Served, serve
+from tests.embedded_node import Tenant
 from tests.features.executions.test_api import get, post
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}], "edges": []}
@@ -44,22 +45,22 @@ async def test_a_payload_that_does_not_load_is_a_400_in_the_envelope(served: Ser
     assert answer["details"].startswith("failed to parse payload: ")
 
 
-async def test_a_body_over_the_limit_has_the_original_error(tmp_path: Path) -> None:
+async def test_a_body_over_the_limit_has_the_original_error(tenant: Tenant) -> None:
     from node.api.server import ApiSettings
 
-    async with serve(tmp_path, ApiSettings(port=0, body_bytes_max=100)) as served:
+    async with serve(tenant, ApiSettings(port=0, body_bytes_max=100)) as served:
         status, answer = await post(served, f"{API}/workflow/execute", b"x" * 101)
     assert (status, answer["error"]) == (400, "Failed to read request body")
 
 
 async def test_a_failed_run_is_a_500_in_the_envelope(served: Served) -> None:
-    payload = {"nodes": [{"id": "x", "type": "explode", "data": {}}]}
+    payload = {"nodes": [{"id": "x", "type": "operation", "data": {"op": "add"}}]}
     status, answer = await post(served, f"{API}/workflow/execute", payload)
     assert status == 500
     assert answer == {
         "success": False,
         "error": "Workflow execution failed",
-        "details": "error executing node x: boom",
+        "details": "error executing node x: operation needs 2 inputs, got 0",
     }
 
 
@@ -80,14 +81,12 @@ async def test_a_graph_that_cannot_be_ordered_is_a_clear_error_in_the_envelope(
     )
 
 
-async def test_a_run_longer_than_the_limit_is_an_error_that_names_the_execution(tmp_path: Path) -> None:
+async def test_a_run_longer_than_the_limit_is_an_error_that_names_the_execution(tenant: Tenant) -> None:
     from node.api.server import ApiSettings
 
-    async with serve(tmp_path, ApiSettings(port=0, compat_execution_timeout_s=0.01)) as served:
-        status, answer = await post(
-            served, f"{API}/workflow/execute", {"nodes": [{"id": "a", "type": "hold"}]}
-        )
-        [execution_id] = served.engine.executions
+    async with serve(tenant, ApiSettings(port=0, compat_execution_timeout_s=0.01)) as served:
+        status, answer = await post(served, f"{API}/workflow/execute", HOLD)
+        [execution_id] = served.execution_ids()
     assert status == 500
     assert answer["details"].startswith("workflow execution timeout: exceeded 10ms")
     assert execution_id in answer["details"]
@@ -188,7 +187,7 @@ async def test_a_client_is_registered_once_and_listed(served: Served) -> None:
         201,
         {"success": True, "message": "HTTP client registered successfully", "uid": "c1"},
     )
-    assert b'"timeout":5' in served.engine.clients["c1"]
+    assert b'"timeout":5' in served.engine.received(SetNamedClient)[0].spec
     status, answer = await post(served, f"{API}/httpclient/register", client())
     assert (status, answer["error"]) == (
         409,

@@ -5,8 +5,31 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from node.coordinator.leader.needs import Need, Room, Work
+from node.coordinator.operations import QueueDemand
+from node.features.queues.questions import GetDemand, GetWork
 from tests.api_server import Served
+from workflow.messages import Size
+
+
+def report_load(served: Served) -> None:
+    """Make every queue report the figures of a busy cluster."""
+    busy = QueueDemand(
+        name="",
+        backlog=30,
+        oldest_age_s=1.5,
+        drain_per_s=4.0,
+        load=7.0,
+        slots=6,
+        slots_busy=6.0,
+        slots_voters=2,
+        workers=2,
+    )
+    served.engine.responses[GetDemand] = lambda query: [
+        replace(busy, name=name) for name in ("", "default", query.queue) if name is not None
+    ]
 
 
 async def ask(served: Served, query: str) -> tuple[int, dict[str, Any]]:
@@ -15,17 +38,46 @@ async def ask(served: Served, query: str) -> tuple[int, dict[str, Any]]:
 
 
 async def test_a_scaler_finds_one_number_for_its_queue(served: Served) -> None:
+    report_load(served)
     status, answer = await ask(served, "queue=gpu")
     assert (status, set(answer["queues"])) == (200, {"default", "gpu"})
     assert answer["queues"]["gpu"]["workers_desired"] == 4, "(7 / 0.7 - 2 of the voters) / 2 of each worker"
 
 
 async def test_a_worker_to_come_may_have_other_slots(served: Served) -> None:
+    report_load(served)
     _, answer = await ask(served, "slots_per_worker=8")
     assert answer["total"]["workers_desired"] == 1
 
 
 async def test_work_and_nodes_have_their_sizes_by_name(served: Served) -> None:
+    size = Size(1000, 2**30, (("gpu", 1),))
+    served.engine.responses[GetWork] = lambda _: Work(
+        [
+            Need(
+                queue="default",
+                labels={},
+                size=size,
+                is_steady=True,
+                needs_walls=False,
+                running=1,
+                waiting=2,
+                load=2,
+            )
+        ],
+        [
+            Room(
+                id="n1",
+                labels={},
+                queues=None,
+                slots=2,
+                offer=size,
+                held=None,
+                has_walls=True,
+                takes_tasks=True,
+            )
+        ],
+    )
     async with served.http.get("/v1/autoscale/work") as response:
         answer = await response.json()
     (need,), (node,) = answer["needs"], answer["nodes"]

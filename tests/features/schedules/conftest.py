@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from datetime import datetime
-from pathlib import Path
 
 import pytest
 
-from node.cluster.questions import Change, Question
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.levels import LEVEL
-from node.features.schedules import questions
-from tests.api_server import Served
+from node.features.audit.questions import GetStatus
+from node.features.audit_streams.questions import ListStreams
+from tests.api_server import Served, serve
+from tests.embedded_node import Tenant
 from tests.forward_rig import engine_of
+from tests.level2_rig import level2
 from tests.unit.cli.conftest import command as command
-from tests.unit.coordinator.plans import Seg, make_plan
-from tests.unit.coordinator.rig import running
 from thaiyyal.client import Client
 
 REPORT = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
@@ -27,7 +27,7 @@ class Office:
 
     def __init__(self, served: Served, leader: Coordinator) -> None:
         self.address = served.address
-        self.engine = served.engine
+        self.served = served
         self.leader = leader
         self._now = 0.0
         leader.set_wall(lambda: self._now)
@@ -38,17 +38,24 @@ class Office:
 
 
 @pytest.fixture
-async def office(served: Served, tmp_path: Path) -> AsyncIterator[Office]:
-    """It is Monday, 2027-01-04, 08:00 UTC."""
-    plan = make_plan([Seg()])
-    async with running(tmp_path / "office", {"report": plan}, level=LEVEL) as rig:
-        await rig.engine.register_workflow(workflow_id="report", payload=b"report")
-        ask = engine_of(rig.engine).ask
-        for kind in vars(questions).values():
-            if isinstance(kind, type) and issubclass(kind, Question | Change):
-                served.engine.answers[kind] = ask
-        async with Client(served.address) as client:
-            await client.register_workflow(REPORT, workflow_id="report")
-        found = Office(served, rig.engine)
-        found.set_time("2027-01-04T08:00Z")
-        yield found
+async def office(tenant: Tenant) -> AsyncIterator[Office]:
+    """A separate coordinator, on which no schedule fires automatically. It is Monday, 2027-01-04, 08:00 UTC."""
+    node, cleanup = tenant.node, AsyncExitStack()
+    leader = node.call(cleanup.enter_async_context, level2()).engine
+    others = {name: part for name, part in node.parts.background.items() if name != "schedules"}
+    try:
+        async with serve(
+            replace(tenant, name="default"),
+            engine=node.call(engine_of, leader),
+            background=others,
+            judging=None,
+        ) as served:
+            # `doctor` sends these queries, which need the background components of a whole node.
+            served.engine.responses = dict.fromkeys((GetStatus, ListStreams), node.parts.engine.ask)
+            async with Client(served.address) as client:
+                await client.register_workflow(REPORT, workflow_id="report")
+            found = Office(served, leader)
+            found.set_time("2027-01-04T08:00Z")
+            yield found
+    finally:
+        node.call(cleanup.aclose)

@@ -19,6 +19,7 @@ from cli.main import commands as cli
 from node.features.schedules import state as commands
 from node.features.schedules.rows import PLACES, Line
 from tests.features.schedules.conftest import Office
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, Result
 from thaiyyal.client import Client
 from thaiyyal.schedules import Decision, DueTime, Schedule
@@ -105,7 +106,7 @@ async def test_what_is_refused_says_where_and_what_to_do(
 async def test_put_takes_a_file_or_options_and_not_both(schedules: Command, tmp_path: Path) -> None:
     for arguments in ((), ("--workflow", "report"), ("--cron", "0 2 * * *")):
         status, _, err = await schedules("put", "nightly", *arguments)
-        assert (status, "give a FILE, or --workflow ID" in err) == (2, True)
+        assert (status, err) == (2, transcribed())
     file = written(tmp_path / "s.json", NIGHTLY)
     assert (await schedules("put", "nightly", file, "--cron", "0 3 * * *")).status == 2
     status, _, err = await schedules(
@@ -208,7 +209,8 @@ async def test_show_says_why_a_schedule_cannot_start_any_more(office: Office, sc
     assert (
         "it cannot start: report needs inputs that are not given: day" in (await schedules("show", "a")).err
     )
-    del office.engine.workflows["report"]
+    async with office.served.http.delete("/v1/workflows/report") as response:
+        assert response.status == 204
     assert "it cannot start: no workflow 'report' is registered" in (await schedules("show", "a")).err
 
 
@@ -259,7 +261,9 @@ async def test_the_log_goes_on_by_pages_and_tells_how_to_make_up_for_the_last_on
     moved = commands.Moved(place.mark, place.start, place.time, place.rules)
     for what, reason in (("skipped", "New Year"), ("missed", "no node could start it in time")):
         line = Line(what, moment, moment, reason=reason)
-        await office.leader.propose(commands.Decide(*key, place.mark, [line], moved))
+        office.served.tenant.node.call(
+            office.leader.propose, commands.Decide(*key, place.mark, [line], moved)
+        )
         moment += 86_400.0
     _, out, err = await schedules("log", "nightly", "--limit", "1")
     assert out == "Mon 2027-01-04 02:00\tmissed\tno node could start it in time\n"
@@ -304,7 +308,7 @@ async def test_run_waits_for_the_result_unless_it_is_told_not_to(schedules: Comm
     first = await schedules("run", "nightly", *time, "--no-wait", "--key", "k")
     assert first.out == (await schedules("run", "nightly", *time, "--no-wait", "--key", "k")).out
     status, _, err = await schedules("run", "nightly", "--time", "2027-01-03T03:00")
-    assert (status, "the next one was at 2027-01-04T02:00" in err) == (4, True)
+    assert (status, "2027-01-04T02:00" in err) == (4, True)
 
 
 async def test_a_run_that_lacks_its_event_says_where_to_take_one(schedules: Command, tmp_path: Path) -> None:
@@ -436,7 +440,7 @@ async def test_a_backfill_of_nothing_is_an_error(schedules: Command) -> None:
     status, _, err = await schedules(
         "backfill", "nightly", "--from", "2027-06-01", "--to", "2027-07-01", "--yes"
     )
-    assert (status, "nothing was due" in err) == (1, True)
+    assert (status, err) == (1, transcribed())
 
 
 # ---- calendars --------------------------------------------------------------------------------------------------

@@ -130,7 +130,7 @@ async def test_an_event_starts_the_schedules_that_wait_for_it(office: Office) ->
         assert await client.schedules.send_event("shop.order.sent", source="/shop") == ()
         [started] = await client.schedules.send_event("shop.order.paid", {"n": 1}, source="/shop", id="7")
         assert started["name"] == "paid"
-        assert started["execution_id"] in office.engine.executions
+        assert (await client.wait(started["execution_id"])).final_output == 5
 
 
 async def test_programs_without_asyncio_have_the_same_calls(office: Office) -> None:

@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/signals/{name} over the memory engine."""
+"""/v1/executions/{id}/signals/{name} on a real engine."""
 
 from __future__ import annotations
 
@@ -7,12 +7,20 @@ from typing import Any
 
 import pytest
 
+from node.api.questions import Signal
 from node.errors import Overloaded
-from tests.api_server import Served
+from tests.api_server import HOLD, Served
+from tests.waiting import until
 from workflow.codec import decode
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
-HOLD = {"nodes": [{"id": "a", "type": "hold", "data": {}}], "edges": []}
+
+
+def then_signal(workflow: dict[str, Any], name: str) -> dict[str, Any]:
+    """Append a step that waits for a signal. A node accepts only the signals that a workflow names."""
+    step = {"id": "last", "type": "wait_signal", "data": {"name": name}}
+    edge = {"source": workflow["nodes"][-1]["id"], "target": "last"}
+    return {**workflow, "nodes": [*workflow["nodes"], step], "edges": [*workflow["edges"], edge]}
 
 
 async def post(served: Served, path: str, **options: Any) -> tuple[int, dict[str, Any]]:
@@ -22,32 +30,34 @@ async def post(served: Served, path: str, **options: Any) -> tuple[int, dict[str
 
 async def started(served: Served, workflow: Any) -> str:
     _, execution = await post(served, "/v1/executions", json={"workflow": workflow})
+    path = f"/v1/executions/{execution['id']}"
+    await until(lambda: served.tenant.request("GET", path)["status"] in ("waiting", "completed", "failed"))
     return str(execution["id"])
 
 
 async def test_a_signal_reaches_the_engine_with_its_value_and_key(served: Served) -> None:
-    execution_id = await started(served, HOLD)
+    execution_id = await started(served, then_signal(HOLD, "approval:boss"))
     path = f"/v1/executions/{execution_id}/signals/approval%3Aboss"
     status, answer = await post(served, path, json={"payload": {"n": [1, "x"]}, "key": "k1"})
     assert (status, answer["id"]) == (202, execution_id)
     assert answer["signal"] == {"taken": False, "waits": ["go"]}
-    ((_, name, payload, key),) = served.engine.signals
-    assert (name, decode(payload), key) == ("approval:boss", {"n": [1.0, "x"]}, "k1")
+    [signal] = served.engine.received(Signal)
+    assert (signal.name, decode(signal.payload), signal.key) == ("approval:boss", {"n": [1.0, "x"]}, "k1")
 
 
 async def test_a_signal_may_have_its_key_in_the_header_as_all_that_is_repeated(served: Served) -> None:
     path = f"/v1/executions/{await started(served, HOLD)}/signals/go"
     for key in ("k1", '"k1"'):
         await post(served, path, headers={"Idempotency-Key": key})
-    assert [key for _, _, _, key in served.engine.signals] == ["k1", "k1"]
+    assert [each.key for each in served.engine.received(Signal)] == ["k1", "k1"]
 
 
 async def test_a_signal_without_a_body_carries_null(served: Served) -> None:
-    execution_id = await started(served, HOLD)
+    execution_id = await started(served, then_signal(HOLD, "other"))
     for options in ({}, {"data": b""}, {"json": {}}, {"json": {"payload": None}}):
-        status, _ = await post(served, f"/v1/executions/{execution_id}/signals/go", **options)
+        status, _ = await post(served, f"/v1/executions/{execution_id}/signals/other", **options)
         assert status == 202
-    assert [decode(payload) for _, _, payload, _ in served.engine.signals] == [None] * 4
+    assert [decode(each.payload) for each in served.engine.received(Signal)] == [None] * 4
 
 
 async def test_signals_to_what_is_unknown_or_has_ended_are_404_and_409(served: Served) -> None:
@@ -74,4 +84,4 @@ async def test_what_is_no_signal_is_a_400_that_names_the_place(served: Served, p
     status, problem = await post(served, f"/v1/executions/{execution_id}/signals/{path}", json=body)
     assert status == 400
     assert problem["detail"]
-    assert served.engine.signals == []
+    assert served.engine.received(Signal) == []

@@ -17,8 +17,7 @@ from hatchling.builders.wheel import WheelBuilder
 from cli.package_index import sha256_of
 from node.features.templates.background import Keeping
 from tests import forks
-from tests.api_server import Missing
-from tests.decisions_rig import deciding
+from tests.decisions_rig import Missing, deciding
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of, written
 from tests.terminal import Screen

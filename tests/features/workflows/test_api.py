@@ -9,6 +9,7 @@ import pytest
 
 from tests.api_server import Served
 from tests.features.executions.test_api import get, post
+from tests.transcripts import transcribed
 
 ONE = {"workflow_id": "orders", "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}
 TWO = {"workflow_id": "orders", "nodes": [{"id": "a", "type": "number", "data": {"value": 2}}]}
@@ -56,7 +57,7 @@ async def test_a_workflow_is_read_as_it_was_sent_in_any_version(served: Served) 
 
 async def test_versions_are_listed_newest_first_in_pages(served: Served) -> None:
     for value in range(5):
-        await _register(served, {"nodes": [], "n": value})
+        await _register(served, {"nodes": [{"id": "a", "type": "number", "data": {"value": value}}]})
     _, first = await get(served, "/v1/workflows/orders/versions?limit=2")
     assert [item["version"] for item in first["versions"]] == [5, 4]
     _, rest = await get(served, f"/v1/workflows/orders/versions?before={first['next_before']}")
@@ -76,8 +77,8 @@ async def test_a_deleted_workflow_is_gone(served: Served) -> None:
 async def test_a_registered_workflow_runs_by_its_id_and_version(served: Served) -> None:
     await _register(served, ONE)
     await _register(served, TWO)
-    _, newest = await post(served, "/v1/executions", {"workflow_id": "orders", "wait_s": 1})
-    _, first = await post(served, "/v1/executions", {"workflow_id": "orders", "version": 1, "wait_s": 1})
+    _, newest = await post(served, "/v1/executions", {"workflow_id": "orders", "wait_s": 60})
+    _, first = await post(served, "/v1/executions", {"workflow_id": "orders", "version": 1, "wait_s": 60})
     assert (newest["final_output"], first["final_output"]) == (2, 1)
     assert (await post(served, "/v1/executions", {"workflow_id": "none"}))[0] == 404
 
@@ -94,7 +95,7 @@ async def test_validate_says_every_problem_with_its_place_and_stores_nothing(ser
         "warnings": [],
         "steps_total": 1,
     }
-    assert not served.engine.workflows
+    assert (await get(served, "/v1/workflows"))[1]["workflows"] == []
 
 
 async def _validate_yaml(served: Served, text: bytes, kind: str = "application/yaml") -> dict[str, Any]:
@@ -105,17 +106,22 @@ async def _validate_yaml(served: Served, text: bytes, kind: str = "application/y
 
 
 async def test_a_workflow_in_yaml_is_validated_and_comes_back_as_json(served: Served) -> None:
-    text = b"nodes:\n  - {id: a, type: number, data: {value: 1}}\n  - id: 007\n"
+    text = b"nodes:\n  - {id: a, type: number, data: {value: 1}}\n  - {id: b, type: number, data: {value: 007}}\n"
     report = await _validate_yaml(served, text, "text/yaml; charset=utf-8")
     assert report["valid"]
-    assert report["workflow"] == {"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}, {"id": 7}]}
+    assert report["workflow"] == {
+        "nodes": [
+            {"id": "a", "type": "number", "data": {"value": 1}},
+            {"id": "b", "type": "number", "data": {"value": 7}},
+        ]
+    }
     (warning,) = report["warnings"]
-    assert (warning["path"], warning["line"], warning["column"]) == ("nodes[1].id", 3, 9)
+    assert (warning["path"], warning["line"], warning["column"]) == ("nodes[1].data.value", 3, 41)
     assert "007" in warning["message"]
 
 
 async def test_a_workflow_in_yaml_comes_back_also_when_it_is_no_valid_one(served: Served) -> None:
-    text = "nodes: [{id: a}]\nedges:\n  - source: a\n    target: x\n"
+    text = "nodes: [{id: a, type: number, data: {value: 1}}]\nedges:\n  - source: a\n    target: x\n"
     report = await _validate_yaml(served, text.encode("utf-16"))
     assert not report["valid"]
     (problem,) = report["problems"]
@@ -128,7 +134,7 @@ async def test_a_text_that_is_no_yaml_is_a_problem_with_its_line(served: Served)
     assert (report["valid"], report["workflow"]) == (False, None)
     (problem,) = report["problems"]
     assert (problem["path"], problem["line"], problem["column"]) == ("", 2, 1)
-    assert "a tab" in problem["message"]
+    assert problem["message"] == transcribed()
 
 
 async def test_steps_are_renamed_and_all_else_is_as_it_was_written(served: Served) -> None:
@@ -155,24 +161,24 @@ async def test_steps_are_renamed_and_all_else_is_as_it_was_written(served: Serve
 
 
 @pytest.mark.parametrize(
-    ("workflow", "steps", "why"),
+    ("workflow", "steps", "values"),
     [
         (
             {"nodes": [{"id": "a"}, {"id": "b"}]},
             {"a": "b"},
-            "'a' cannot be called 'b': another step has this id",
+            [],
         ),
-        ({"nodes": [{"id": "a"}, {"id": "b"}]}, {"a": "c", "b": "c"}, "'b' cannot be called 'c'"),
-        ([], {"a": "b"}, "workflow: must be an object"),
-        ({"nodes": []}, {"a": ""}, "steps"),
+        ({"nodes": [{"id": "a"}, {"id": "b"}]}, {"a": "c", "b": "c"}, []),
+        ([], {"a": "b"}, []),
+        ({"nodes": []}, {"a": ""}, []),
     ],
 )
 async def test_a_new_id_that_cannot_be_is_refused_with_its_reason(
-    served: Served, workflow: Any, steps: dict[str, str], why: str
+    served: Served, workflow: Any, steps: dict[str, str], values: list[str]
 ) -> None:
     status, problem = await post(served, "/v1/workflows:rename-steps", {"workflow": workflow, "steps": steps})
     assert status == 400
-    assert why in problem["detail"]
+    assert problem["detail"] == transcribed(*values)
 
 
 async def test_a_number_that_nothing_can_hold_is_refused(served: Served) -> None:
@@ -181,7 +187,7 @@ async def test_a_number_that_nothing_can_hold_is_refused(served: Served) -> None
     async with served.http.post("/v1/workflows:rename-steps", data=body, headers=headers) as response:
         problem = await response.json(content_type=None)
     assert response.status == 400
-    assert "an exponent of over 18 digits" in problem["detail"]
+    assert problem["detail"] == transcribed("18")
 
 
 @pytest.mark.parametrize(

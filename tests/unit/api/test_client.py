@@ -1,4 +1,4 @@
-"""thaiyyal.client against an API over the memory engine: typed results, repeats, failover."""
+"""thaiyyal.client against an API on a real engine: typed results, repeats, failover."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ import json
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
 from aiohttp import web
 
 import thaiyyal
-from node.coordinator.engine import ExecutionView, StartRequest
-from node.errors import Overloaded, RequestInvalid, Unavailable
-from node.errors import Problem as NodeProblem
-from tests.api_server import Served, serve
+from node.coordinator.engine import StartRequest
+from node.errors import Overloaded, Unavailable
+from tests.api_server import DEAD, FAIL, HOLD, Served, closed_address, serve
+from tests.embedded_node import Tenant
+from tests.transcripts import transcribed
+from tests.waiting import until
 from thaiyyal.client import (
     ApiError,
     Client,
@@ -34,9 +35,7 @@ from thaiyyal.connection import normal_address, retry_delay_s
 from workflow.codec import decode
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
-HOLD = {"nodes": [{"id": "a", "type": "hold", "data": {}}]}
 QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, connect_timeout_s=1.0)
-DEAD = "127.0.0.1:1"
 
 
 @pytest.fixture
@@ -46,7 +45,7 @@ async def client(served: Served) -> AsyncIterator[Client]:
 
 
 async def test_run_returns_the_finished_execution(client: Client) -> None:
-    execution = await client.run(NUMBER, inputs={"x": 1}, tags={"team": "blue"}, timeout_s=5)
+    execution = await client.run(NUMBER, inputs={"x": 1}, tags={"team": "blue"}, timeout_s=60)
     assert execution.final_output == 5
     assert execution.node_results == {"a": 5}
     assert (execution.status, execution.is_terminal, execution.workflow_id) == ("completed", True, "w")
@@ -54,7 +53,7 @@ async def test_run_returns_the_finished_execution(client: Client) -> None:
 
 
 async def test_a_text_that_was_cut_in_the_middle_of_an_emoji_is_sent(served: Served, client: Client) -> None:
-    await client.run(NUMBER, inputs={"x": "nice \ud83d"}, timeout_s=5)
+    await client.run(NUMBER, inputs={"x": "nice \ud83d"}, timeout_s=60)
     assert decode(served.engine.requests[-1].inputs or b"") == {"x": "nice \N{REPLACEMENT CHARACTER}"}
     with pytest.raises(UnicodeEncodeError):
         await client.run(NUMBER, inputs={"x": os.fsdecode(b"\xff")})
@@ -64,16 +63,16 @@ async def test_run_takes_json_text_and_raises_for_a_failed_execution(client: Cli
     assert (
         await client.run('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}')
     ).final_output == 1
-    with pytest.raises(ExecutionFailed, match="error executing node x: boom") as caught:
-        await client.run({"nodes": [{"id": "x", "type": "explode"}]})
+    with pytest.raises(ExecutionFailed, match="boom") as caught:
+        await client.run(FAIL)
     assert caught.value.execution.error is not None
     assert caught.value.execution.error.node == "x"
 
 
-async def test_a_wait_that_is_over_leaves_the_execution_running(served: Served, client: Client) -> None:
+async def test_a_wait_that_is_over_leaves_the_execution_running(client: Client) -> None:
     with pytest.raises(WaitTimeout) as caught:
         await client.run(HOLD, timeout_s=0.02)
-    assert served.engine.executions[caught.value.execution.id].status == "running"
+    assert not (await client.get(caught.value.execution.id)).is_terminal
 
 
 async def test_a_start_waits_for_longer_than_one_request_does(
@@ -81,13 +80,12 @@ async def test_a_start_waits_for_longer_than_one_request_does(
 ) -> None:
     monkeypatch.setattr("thaiyyal.client._wait_slice_s", 0.01)
     starting = asyncio.create_task(client.start(HOLD, wait_s=30))
-    while not served.api.counters.by_route.get(("/v1/executions/{id}", 200)):
-        assert not starting.done()
-        await asyncio.sleep(0.001)
-    (execution_id,) = served.engine.executions
-    await served.engine.finish(execution_id)
+    await until(lambda: starting.done() or served.api.counters.by_route.get(("/v1/executions/{id}", 200)))
+    assert not starting.done()
+    (execution_id,) = served.execution_ids()
+    served.finish(execution_id)
     assert (await starting).status == "completed"
-    assert (await client.start(HOLD, wait_s=0.03)).status == "running"
+    assert not (await client.start(HOLD, wait_s=0.03)).is_terminal
 
 
 async def test_a_start_without_answer_is_repeated_under_the_same_key_and_never_doubles(
@@ -96,7 +94,7 @@ async def test_a_start_without_answer_is_repeated_under_the_same_key_and_never_d
     port = int(served.address.rsplit(":", 1)[1])
     async with _LossyProxy(port, answers_lost=2) as proxy, Client(proxy.address, retry=QUICK) as client:
         execution = await client.start(NUMBER)
-    assert len(served.engine.executions) == 1
+    assert len(served.execution_ids()) == 1
     assert len(served.engine.requests) == 3
     assert len({request.idempotency_key for request in served.engine.requests}) == 1
     assert execution.deduplicated
@@ -110,9 +108,8 @@ async def test_the_next_address_is_asked_when_one_does_not_answer(served: Served
 
 async def test_a_node_that_is_starting_is_asked_again(served: Served, client: Client) -> None:
     served.engine.fail_with = Unavailable("starting")
-    running = asyncio.create_task(client.start(NUMBER))
-    while not served.api.counters.by_route.get(("/v1/executions", 503)):
-        await asyncio.sleep(0.001)
+    running = asyncio.create_task(client.run(NUMBER))
+    await until(lambda: served.api.counters.by_route.get(("/v1/executions", 503)))
     served.engine.fail_with = None
     assert (await running).status == "completed"
 
@@ -132,20 +129,18 @@ async def test_a_longer_retry_after_than_the_budget_is_not_waited_for(served: Se
             await client.start(NUMBER)
 
 
-async def test_nobody_answers_is_unreachable(tmp_path: Path) -> None:
-    async with Client([DEAD, "127.0.0.1:2"], retry=QUICK) as client:
-        with pytest.raises(Unreachable, match=r"127\.0\.0\.1:1 and http://127\.0\.0\.1:2"):
+async def test_nobody_answers_is_unreachable() -> None:
+    other = closed_address()
+    async with Client([DEAD, other], retry=QUICK) as client:
+        with pytest.raises(Unreachable, check=transcribed(DEAD, other)):
             await client.start(NUMBER)
 
 
 async def test_a_refusal_has_its_code_and_problems(served: Served, client: Client) -> None:
-    served.engine.fail_with = RequestInvalid(
-        "no", code="workflow_invalid", problems=[NodeProblem("nodes[0]", "bad")]
-    )
     with pytest.raises(ApiError) as caught:
-        await client.start(NUMBER)
-    assert (caught.value.code, caught.value.problems[0]["path"]) == ("workflow_invalid", "nodes[0]")
-    assert len(served.engine.requests) == 0
+        await client.start({**HOLD, "edges": [{"source": "a", "target": "x"}]})
+    assert (caught.value.code, caught.value.problems[0]["path"]) == ("workflow_invalid", "edges[0].target")
+    assert served.execution_ids() == []
 
 
 async def test_events_follow_to_the_end(served: Served, client: Client) -> None:
@@ -155,11 +150,11 @@ async def test_events_follow_to_the_end(served: Served, client: Client) -> None:
         return [event.type async for event in client.events(execution.id)]
 
     following = asyncio.create_task(types())
-    while not served.api.counters.streams:
-        await asyncio.sleep(0.001)
-    await served.engine.finish(execution.id)
-    assert await following == ["execution_accepted", "execution_completed"]
-    assert [event.seq for event in await client.history(execution.id)] == [1, 2]
+    await until(lambda: served.api.counters.streams)
+    served.finish(execution.id)
+    events = served.history(execution.id)
+    assert await following == [kind for _, kind in events]
+    assert [(event.seq, event.type) for event in await client.history(execution.id)] == events
 
 
 async def test_events_go_on_after_a_lost_connection_without_repeats(served: Served) -> None:
@@ -173,12 +168,11 @@ async def test_events_go_on_after_a_lost_connection_without_repeats(served: Serv
                 seen.append(event.seq)
 
         following = asyncio.create_task(follow())
-        while not seen:
-            await asyncio.sleep(0.001)
+        await until(lambda: seen)
         proxy.cut()
-        await served.engine.finish(execution.id)
+        served.finish(execution.id)
         await following
-    assert seen == [1, 2]
+    assert seen == [seq for seq, _ in served.history(execution.id)]
 
 
 END = b'event: execution_completed\ndata: {"seq": 1, "time": "", "type": "execution_completed"}\n\n'
@@ -253,7 +247,7 @@ async def test_a_stream_outlasts_a_restart_that_takes_more_attempts_than_a_call_
         assert [event.type async for event in client.events("x")] == ["execution_completed"]
     assert asked == [away + 2]
     [told] = [record.getMessage() for record in caplog.records if record.name == "thaiyyal.connection"]
-    assert told.endswith("the node takes no streams now; trying again for up to 60 s")
+    assert told == transcribed("60")
 
 
 @pytest.mark.parametrize("impatient", [{"total_max_s": 0.0}, {"attempts_max": 1}])
@@ -283,9 +277,7 @@ async def test_a_batch_has_one_answer_per_start(client: Client) -> None:
     ]
 
 
-async def test_a_batch_takes_what_a_start_takes(
-    served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_batch_takes_what_a_start_takes(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("thaiyyal.client._wait_slice_s", 0.01)
     one = {"workflow": NUMBER, "inputs": {"n": 1}, "priority": 7, "tags": {"a": "b"}, "idempotency_key": "k"}
     single = await client.start(**one)  # type: ignore[arg-type]
@@ -294,49 +286,51 @@ async def test_a_batch_takes_what_a_start_takes(
     assert (again.id, again.deduplicated, again.tags) == (single.id, True, {"a": "b"})
     text, waited = await client.batch([json.dumps(NUMBER), Start(HOLD)], wait_s=0.05)
     assert isinstance(text, Execution)
-    assert text.final_output == 5
+    assert (await client.wait(text.id)).final_output == 5
     assert isinstance(waited, Execution)
-    assert waited.status == "running"
+    assert not waited.is_terminal
 
 
 async def test_a_batch_may_be_longer_than_a_request(
     served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("thaiyyal.starts.batch_starts_max", 2)
-    found = await client.batch([{**NUMBER, "workflow_id": f"w{number}"} for number in range(5)], wait_s=5)
+    found = await client.batch([{**NUMBER, "workflow_id": f"w{number}"} for number in range(5)], wait_s=60)
     assert [answer.workflow_id for answer in found if isinstance(answer, Execution)] == [
         f"w{number}" for number in range(5)
     ]
-    assert served.engine.calls == 3
+    assert served.engine.start_calls == 3
 
 
 async def test_what_a_busy_node_refuses_of_a_batch_is_sent_again(
     served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    start_one, refusals = served.engine._start_one, [Overloaded("full", limit="x", retry_after_s=0.01)] * 3
+    start, refusals = served.engine.start, [Overloaded("full", limit="x", retry_after_s=0.01)] * 3
 
-    def busy(request: StartRequest) -> ExecutionView:
-        if refusals and request.priority == 1:
-            raise refusals.pop()
-        return start_one(request)
+    async def busy(requests: list[StartRequest], **options: Any) -> list[Any]:
+        return [
+            refusals.pop() if refusals and each.priority == 1 else (await start([each], **options))[0]
+            for each in requests
+        ]
 
-    monkeypatch.setattr(served.engine, "_start_one", busy)
+    monkeypatch.setattr(served.engine, "start", busy)
     found = await client.batch([Start(NUMBER, priority=priority) for priority in (1, 2, 1)])
     assert [answer.priority for answer in found if isinstance(answer, Execution)] == [1, 2, 1]
-    assert len(served.engine.executions) == 3
+    assert len(served.execution_ids()) == 3
 
 
 async def test_a_batch_that_may_not_wait_there_is_queued_and_waited_for(
     served: Served, client: Client
 ) -> None:
     served.engine.refuses_waiting = True
-    [found] = await client.batch([NUMBER], wait_s=5)
+    [found] = await client.batch([NUMBER], wait_s=60)
     assert isinstance(found, Execution)
     assert found.status == "completed"
 
 
-async def test_cancel_list_and_steps(client: Client) -> None:
+async def test_cancel_list_and_steps(served: Served, client: Client) -> None:
     execution = await client.start(HOLD)
+    await until(lambda: served.tenant.request("GET", f"/v1/executions/{execution.id}")["status"] == "waiting")
     assert (await client.cancel(execution.id, reason="enough")).status == "cancelled"
     page = await client.list(status="cancelled", limit=1)
     assert [item.id for item in page.executions] == [execution.id]
@@ -354,22 +348,23 @@ async def test_workflows(client: Client) -> None:
     assert (await client.validate(NUMBER))["valid"] is True
 
 
-def test_the_blocking_client_has_the_same_methods(tmp_path: Path) -> None:
+def test_the_blocking_client_has_the_same_methods() -> None:
     def methods(kind: type) -> set[str]:
         return {name for name in vars(kind) if not name.startswith("_")}
 
     assert methods(SyncClient) == methods(Client)
 
 
-async def test_the_blocking_client_blocks_its_own_thread_only(tmp_path: Path) -> None:
+async def test_the_blocking_client_blocks_its_own_thread_only(tenant: Tenant) -> None:
     def work(address: str) -> list[str]:
         with SyncClient(address, retry=QUICK) as client:
             execution = client.run(NUMBER)
             assert execution.final_output == 5
             return [event.type for event in client.events(execution.id)]
 
-    async with serve(tmp_path) as served:
-        assert await asyncio.to_thread(work, served.address) == ["execution_accepted", "execution_completed"]
+    async with serve(tenant) as served:
+        types = await asyncio.to_thread(work, served.address)
+        assert types == [kind for _, kind in served.history(*served.execution_ids())]
 
 
 def test_the_client_is_imported_when_it_is_used() -> None:
@@ -418,7 +413,7 @@ def test_addresses_are_completed(address: str, normal: str) -> None:
     ],
 )
 def test_what_is_no_address_is_refused(address: str) -> None:
-    with pytest.raises(ValueError, match="is no address of a node"):
+    with pytest.raises(ValueError, check=transcribed()):
         normal_address(address)
 
 
@@ -426,7 +421,7 @@ def test_what_is_no_address_is_refused(address: str) -> None:
     "address", ["https://ann:secret@h", "http://127.0.0.1:7410/#/login?token=secret", "h?k=secret"]
 )
 def test_a_refused_address_is_shown_without_what_may_be_a_secret(address: str) -> None:
-    with pytest.raises(ValueError, match="is no address of a node") as refused:
+    with pytest.raises(ValueError, check=transcribed()) as refused:
         normal_address(address)
     assert "secret" not in str(refused.value)
 
@@ -458,7 +453,7 @@ async def test_a_proxy_without_an_answer_of_a_node_is_asked_again(served: Served
 
     async with proxy_that(loses_two) as address, Client(address, retry=QUICK) as client:
         assert (await client.start(NUMBER)).deduplicated
-    assert len(served.engine.executions) == 1
+    assert len(served.execution_ids()) == 1
 
 
 async def test_what_a_proxy_refuses_is_told_in_its_words() -> None:
@@ -479,7 +474,7 @@ async def test_a_redirect_is_told_and_not_followed() -> None:
 
     async with proxy_that(elsewhere) as address, Client(address, retry=QUICK) as client:
         for call in (client.start(NUMBER), client.status(), anext(client.events("x"))):
-            with pytest.raises(ApiError, match=r"leads to https://flows\.example\.org") as refused:
+            with pytest.raises(ApiError, match=r"https://flows\.example\.org") as refused:
                 await call
             assert refused.value.code == "redirected"
 

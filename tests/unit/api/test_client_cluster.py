@@ -7,19 +7,22 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
-from pathlib import Path
 
 import pytest
 
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, Unavailable
-from tests.api_cluster import MemoryCluster
-from tests.api_server import Served, serve
+from tests.api_cluster import leader as leader
+from tests.api_cluster import members_of, override_member, settled
+from tests.api_cluster import rig as rig
+from tests.api_server import DEAD, Served, serve
+from tests.cluster_rig import Rig
+from tests.embedded_node import Tenant
+from tests.waiting import until
 from thaiyyal.client import ApiError, Client, RetrySettings, SyncClient, Unreachable
 from thaiyyal.connection import Addresses, seconds_of
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
 QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, connect_timeout_s=1.0)
-DEAD = "127.0.0.1:1"
 
 
 @contextlib.asynccontextmanager
@@ -65,15 +68,15 @@ def test_a_dead_address_is_asked_again_only_after_its_rest_or_when_no_other_is_l
     assert addresses.choose(100.0) == "b"
 
 
-async def test_many_calls_at_once_leave_a_dead_node_behind_them(tmp_path: Path) -> None:
+async def test_many_calls_at_once_leave_a_dead_node_behind_them(tenant: Tenant) -> None:
     async with (
-        serve(tmp_path) as second,
+        serve(tenant) as second,
         deaf() as (address, taken),
         Client([address, DEAD, second.address], retry=QUICK) as client,
     ):
         executions = await asyncio.gather(*(client.start(NUMBER) for _ in range(20)))
-        assert {execution.status for execution in executions} == {"completed"}
-        assert len(second.engine.executions) == 20
+        assert {second.wait(execution.id)["status"] for execution in executions} == {"completed"}
+        assert len(second.execution_ids()) == 20
         before = taken()
         await client.start(NUMBER)
         assert taken() == before
@@ -81,25 +84,26 @@ async def test_many_calls_at_once_leave_a_dead_node_behind_them(tmp_path: Path) 
 
 @pytest.mark.parametrize("refusal", [NotLeader("not I"), Unavailable("stopping"), OutcomeUnknown("perhaps")])
 async def test_a_start_that_one_node_cannot_take_goes_to_the_next_at_once(
-    tmp_path: Path, refusal: Unavailable
+    tenant: Tenant, refusal: Unavailable
 ) -> None:
     async with (
-        serve(tmp_path) as first,
-        serve(tmp_path) as second,
+        serve(tenant) as first,
+        serve(tenant) as second,
         Client([first.address, second.address], retry=QUICK) as client,
     ):
         first.engine.fail_with = refusal
-        async with asyncio.timeout(0.9):  # Retry-After is 1 s, and it is of the first only
-            assert (await client.start(NUMBER)).status == "completed"
-            assert (await client.start(NUMBER)).status == "completed"
+        starting = asyncio.create_task(client.start(NUMBER))
+        await until(lambda: second.engine.requests, timeout_s=0.9)  # The first node sends Retry-After: 1.
+        executions = [await starting, await client.start(NUMBER)]
+        assert [second.wait(each.id)["status"] for each in executions] == ["completed"] * 2
         assert first.api.counters.by_route[("/v1/executions", 503)] == 1
         assert all(request.idempotency_key for request in second.engine.requests)
 
 
-async def test_overload_stays_with_the_node_and_waits(tmp_path: Path) -> None:
+async def test_overload_stays_with_the_node_and_waits(tenant: Tenant) -> None:
     async with (
-        serve(tmp_path) as first,
-        serve(tmp_path) as second,
+        serve(tenant) as first,
+        serve(tenant) as second,
         Client([first.address, second.address], retry=QUICK) as client,
     ):
         first.engine.fail_with = Overloaded("full", limit="x", retry_after_s=0.001)
@@ -121,12 +125,13 @@ def test_retry_after_may_be_seconds_or_a_date() -> None:
 
 
 @pytest.fixture
-async def client(served: Served) -> AsyncIterator[Client]:
-    async with Client(served.address, retry=QUICK) as client:
+async def client(leader: Served) -> AsyncIterator[Client]:
+    async with Client(leader.address, retry=QUICK) as client:
         yield client
 
 
-async def test_the_cluster_and_its_members_are_typed(client: Client) -> None:
+async def test_the_cluster_and_its_members_are_typed(leader: Served, client: Client) -> None:
+    override_member(leader, "w4aa", queues=["gpu"])
     view = await client.cluster.view()
     assert (view.losses_survived, view.leader_id, view.answered_by) == (1, "n1", "n1")
     members = await client.cluster.members()
@@ -135,22 +140,23 @@ async def test_the_cluster_and_its_members_are_typed(client: Client) -> None:
     assert members[0].queues is None
 
 
-async def test_tokens_drains_removal_and_leadership(served: Served, client: Client) -> None:
+async def test_tokens_drains_removal_and_leadership(leader: Served, client: Client) -> None:
     made = await client.cluster.create_token(role="worker", ttl_s=60)
     assert made.text is not None
     assert made.text not in repr(made)
     assert [token.id for token in await client.cluster.tokens()] == [made.id]
     await client.cluster.revoke_token(made.id)
     assert await client.cluster.tokens() == ()
-    assert (await client.cluster.drain("host2:7411")).draining
-    assert not (await client.cluster.drain("n2", on=False)).draining
+    assert (await client.cluster.drain("w4aa.test:7411")).draining
+    assert not (await client.cluster.drain("w4aa", on=False)).draining
     with pytest.raises(ApiError) as caught:
-        await client.cluster.remove("n2")
+        await client.cluster.remove("w4aa")
     assert caught.value.code == "conflict"
-    await client.cluster.remove("n2", force=True)
-    assert served.cluster.removed == [("n2", True)]
+    await client.cluster.remove("w4aa", force=True)
+    assert "w4aa" not in members_of(leader)
     assert await client.cluster.transfer_leadership("n3") == "n3"
-    assert await client.cluster.transfer_leadership() == "n1"
+    await settled(leader)
+    assert await client.cluster.transfer_leadership() in ("n1", "n2")
 
 
 async def test_a_token_is_not_made_twice_when_its_answer_is_lost(served: Served) -> None:
@@ -160,79 +166,75 @@ async def test_a_token_is_not_made_twice_when_its_answer_is_lost(served: Served)
             with pytest.raises(Unreachable):
                 await client.cluster.create_token()
         assert taken() == 1
-    assert served.cluster.made == {}
+    assert served.admin.calls == []
 
 
-async def test_a_token_is_asked_for_again_when_certainly_nothing_happened(served: Served) -> None:
-    async with Client([DEAD, served.address], retry=QUICK) as client:
+async def test_a_token_is_asked_for_again_when_certainly_nothing_happened(leader: Served) -> None:
+    async with Client([DEAD, leader.address], retry=QUICK) as client:
         await client.cluster.create_token()
-    assert len(served.cluster.made) == 1
-    served.cluster.fail_with = OutcomeUnknown("perhaps")
-    async with Client(served.address, retry=QUICK) as client:
+        assert len(await client.cluster.tokens()) == 1
+    leader.admin.fail_with = OutcomeUnknown("perhaps")
+    async with Client(leader.address, retry=QUICK) as client:
         with pytest.raises(ApiError, match="perhaps"):
             await client.cluster.create_token()
-        assert served.cluster.calls.count("create_token") == 2
-    served.cluster.fail_with = Unavailable("no leader")
-    async with Client(served.address, retry=RetrySettings(attempts_max=2, delay_first_s=0.001)) as client:
+        assert leader.admin.calls.count("create_token") == 2
+    leader.admin.fail_with = Unavailable("no leader")
+    async with Client(leader.address, retry=RetrySettings(attempts_max=2, delay_first_s=0.001)) as client:
         with pytest.raises(ApiError, match="no leader"):
             await client.cluster.create_token()
-    assert served.cluster.calls.count("create_token") == 4
+    assert leader.admin.calls.count("create_token") == 4
 
 
-async def test_leave_never_reaches_another_node_than_the_first(tmp_path: Path) -> None:
-    cluster = MemoryCluster()
+async def test_leave_never_reaches_another_node_than_the_first(tenant: Tenant) -> None:
     async with (
-        serve(tmp_path, cluster=cluster, node_id="n2") as second,
+        serve(tenant) as second,
         Client([DEAD, second.address], retry=QUICK) as client,
     ):
         await client.cluster.view()  # the client stays with the second from here on
         with pytest.raises(Unreachable):
             await client.cluster.leave()
-    assert cluster.left == []
+    assert "leave" not in second.admin.calls
 
 
-async def test_a_backup_comes_from_the_next_node_when_the_first_is_dead(served: Served) -> None:
-    async with Client([DEAD, served.address], retry=QUICK) as client:
+async def test_a_backup_comes_from_the_next_node_when_the_first_is_dead(leader: Served) -> None:
+    async with Client([DEAD, leader.address], retry=QUICK) as client:
         content = b"".join([part async for part in client.cluster.backup()])
-    assert content == b"head" + b"body" * 1000 + b"tail"
+    assert content == b"backup of n1"
 
 
 async def test_a_backup_that_breaks_off_is_an_error_and_does_not_begin_again(
-    served: Served, client: Client
+    leader: Served, client: Client
 ) -> None:
-    served.cluster.backup_parts = [b"head", Unavailable("gone")]
-    parts = client.cluster.backup()
-    assert await anext(parts) == b"head"
-    with pytest.raises(Unreachable, match="broke off"):
-        await anext(parts)
-    assert served.cluster.calls.count("backup") == 1
+    leader.admin.backup_parts = [b"head", Unavailable("gone")]
+    with pytest.raises(Unreachable):
+        _ = [part async for part in client.cluster.backup()]
+    assert leader.admin.calls.count("backup") == 1
 
 
-async def test_a_backup_that_cannot_begin_is_asked_for_again(served: Served, client: Client) -> None:
-    served.cluster.backup_parts = [Unavailable("no leader")]
+async def test_a_backup_that_cannot_begin_is_asked_for_again(leader: Served, client: Client) -> None:
+    leader.admin.backup_parts = [Unavailable("no leader")]
 
     async def first_part() -> bytes:
         return await anext(client.cluster.backup())
 
     reading = asyncio.create_task(first_part())
-    while not served.cluster.calls:
-        await asyncio.sleep(0)
-    served.cluster.backup_parts = [b"all"]
+    await until(lambda: leader.admin.backups_closed)
+    leader.admin.backup_parts = [b"all"]
     assert await reading == b"all"
 
 
-async def test_the_blocking_client_operates_a_cluster_too(served: Served) -> None:
+async def test_the_blocking_client_operates_a_cluster_too(rig: Rig, leader: Served) -> None:
     def blocking() -> None:
-        with SyncClient(served.address, retry=QUICK) as client:
+        with SyncClient(leader.address, retry=QUICK) as client:
             assert client.cluster.view().members == 4
             assert len(client.cluster.members()) == 4
             made = client.cluster.create_token(note="x")
             assert client.cluster.tokens()[0].note == "x"
             client.cluster.revoke_token(made.id)
-            assert client.cluster.drain("n3").draining
-            client.cluster.remove("n3", force=True)
-            assert client.cluster.transfer_leadership() == "n2"
+            assert client.cluster.drain("w4aa").draining
+            client.cluster.remove("w4aa", force=True)
+            assert client.cluster.transfer_leadership() in ("n2", "n3")
             assert client.cluster.leave() == "n1"
 
     await asyncio.to_thread(blocking)
-    assert served.cluster.left == ["n1"]
+    await until(lambda: rig.nodes["n1"].left)

@@ -6,89 +6,95 @@ import asyncio
 
 import pytest
 
+from node.coordinator.state.deadletters import number_of
+from node.features.dead_letters.questions import ChangeLetter, ChangeSome, PreviewLetters
 from node.features.dead_letters.views import LetterFilter
-from tests.api_letters import letter
 from tests.api_server import Served
+from tests.dead_letters import add_letters, shop_loop
 from thaiyyal.client import ApiError, Client, Execution, SyncClient
 from workflow.codec import decode
 
 
 async def test_letters_are_listed_grouped_and_shown(served: Served) -> None:
-    served.engine.letters.add(*[letter(number, path=(number,)) for number in range(1, 5)])
+    ids = add_letters(served.tenant, 4, shop_loop())
     async with Client(served.address) as client:
-        letters, cursor = await client.dead_letters.list(limit=3, queue="default", older_than_s=5)
-        assert [one.id for one in letters] == ["dl-4", "dl-3", "dl-2"]
-        assert letters[0].path == (4,)
-        assert cursor == "dl-2"
+        letters, cursor = await client.dead_letters.list(limit=3, queue="default", newer_than_s=3600)
+        assert [one.id for one in letters] == [ids[3], ids[2], ids[1]]
+        assert letters[0].path == (2,)
+        assert await client.dead_letters.list(older_than_s=3600) == ((), None)
+        assert cursor == ids[1]
         rest, cursor = await client.dead_letters.list(limit=3, cursor=cursor)
-        assert ([one.id for one in rest], cursor) == (["dl-1"], None)
+        assert ([one.id for one in rest], cursor) == ([ids[0]], None)
         (group,) = await client.dead_letters.groups(kind="dead_letter")
-        assert (group.count, group.sample) == (4, "dl-4")
-        shown = await client.dead_letters.get("dl-1", inputs=True)
-        assert (shown.inputs, shown.item) == ({"order": {"n": 3}}, 1)
+        assert (group.count, group.sample) == (4, ids[3])
+        shown = await client.dead_letters.get(ids[0], inputs=True)
+        assert (shown.inputs, shown.item) == ({"order": {"n": 3}}, {"index": 2, "item": 3, "outer": None})
         assert shown.raw["payload"]["steps"] == ["order"]
-        with pytest.raises(ApiError, match="dl-9"):
-            await client.dead_letters.get("dl-9")
+        with pytest.raises(ApiError, match="dl-999999"):
+            await client.dead_letters.get("dl-999999")
 
 
 async def test_one_is_redriven_resolved_and_purged(served: Served) -> None:
-    served.engine.letters.add(*[letter(number) for number in range(1, 5)])
+    ids = add_letters(served.tenant, 4)
     async with Client(served.address) as client:
         answers = [
-            await client.dead_letters.redrive("dl-1"),
-            await client.dead_letters.redrive("dl-2", input=None),
-            await client.dead_letters.resolve("dl-3", [1]),
-            await client.dead_letters.purge("dl-4"),
+            await client.dead_letters.redrive(ids[0]),
+            await client.dead_letters.redrive(ids[1], input=None),
+            await client.dead_letters.resolve(ids[2], [1]),
+            await client.dead_letters.purge(ids[3]),
         ]
     assert all(isinstance(answer, Execution) for answer in answers)
     assert answers[3].status == "failed"
-    asked = [(kind, id, value and decode(value)) for kind, id, value in served.engine.letters.asked]  # type: ignore[misc,arg-type]
-    assert asked == [
-        ("redrive", "dl-1", None),
-        ("redrive", "dl-2", None),
-        ("resolve", "dl-3", [1]),
-        ("purge", "dl-4", None),
+    asked = [
+        (each.action, each.id, each.value and decode(each.value))
+        for each in served.engine.received(ChangeLetter)
     ]
-    assert served.engine.letters.asked[1][2] is not None, "null is a value"
+    assert asked == [
+        ("redrive", ids[0], None),
+        ("redrive", ids[1], None),
+        ("resolve", ids[2], [1]),
+        ("purge", ids[3], None),
+    ]
+    assert served.engine.received(ChangeLetter)[1].value is not None, "null is a value"
 
 
 async def test_many_are_meant_up_to_the_newest_at_the_first_try(served: Served) -> None:
-    served.engine.letters.add(letter(1), letter(2))
+    ids = add_letters(served.tenant, 2)
     async with Client(served.address) as client:
         preview = await client.dead_letters.redrive_all(queue="default", dry_run=True)
         assert (preview.matched, preview.done, len(preview.sample)) == (2, 0, 2)
         changes = await client.dead_letters.purge_all(queue="default")
         assert (changes.matched, changes.done) == (2, 2)
-    assert served.engine.letters.asked[-3:] == [
-        ("preview", LetterFilter(queue="default")),
-        ("preview", LetterFilter(queue="default", up_to=99)),
-        ("purge", LetterFilter(queue="default", up_to=99)),
-    ]
+    bounded = LetterFilter(queue="default", up_to=number_of(ids[-1]))
+    previews = [each.filter for each in served.engine.received(PreviewLetters)]
+    assert previews[-2:] == [LetterFilter(queue="default"), bounded]
+    assert [(each.action, each.filter) for each in served.engine.received(ChangeSome)] == [("purge", bounded)]
 
 
 async def test_an_export_has_them_all(served: Served) -> None:
-    served.engine.letters.add(*[letter(number) for number in range(1, 451)])
+    ids = add_letters(served.tenant, 450)
     async with Client(served.address) as client:
         found = [one.id async for one in client.dead_letters.export(queue="default")]
-    assert found == [f"dl-{number}" for number in range(450, 0, -1)]
+    assert found == ids[::-1]
 
 
 async def test_the_blocking_client_has_the_same(served: Served) -> None:
-    served.engine.letters.add(*[letter(number) for number in range(1, 4)])
+    ids = add_letters(served.tenant, 3)
 
     def use() -> None:
         with SyncClient(served.address) as client:
             letters, _ = client.dead_letters.list()
             assert len(letters) == 3
             assert client.dead_letters.groups()[0].count == 3
-            assert [one.id for one in client.dead_letters.export()] == ["dl-3", "dl-2", "dl-1"]
+            assert [one.id for one in client.dead_letters.export()] == [ids[2], ids[1], ids[0]]
             assert [one.inputs for one in client.dead_letters.export(inputs=True)] == [
                 {"order": {"n": 3}}
             ] * 3
-            assert client.dead_letters.get("dl-1").step == "pay"
-            assert client.dead_letters.redrive("dl-1", input=1).status == "running"
-            assert client.dead_letters.resolve("dl-2", 1).status == "running"
-            assert client.dead_letters.purge("dl-3").status == "failed"
+            assert client.dead_letters.get(ids[0]).step == "pay"
+            redriven = client.dead_letters.redrive(ids[0], input={"n": 4})
+            assert client.wait(redriven.id).final_output == {"share": 6}
+            assert client.dead_letters.resolve(ids[1], 1).status == "completed"
+            assert client.dead_letters.purge(ids[2]).status == "failed"
             assert client.dead_letters.redrive_all(all=True).done == 0
             assert client.dead_letters.purge_all(all=True).done == 0
 

@@ -77,10 +77,10 @@ async def test_a_start_that_may_not_wait_there_is_queued_and_waited_for(served: 
     served.engine.refuses_waiting = True
     async with Client(served.address, retry=RetrySettings(attempts_max=1)) as client:
         execution = await client.start(
-            {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}, wait_s=5
+            {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}, wait_s=60
         )
         assert execution.status == "completed"
-        assert len(served.engine.executions) == 1
+        assert len(served.execution_ids()) == 1
 
 
 async def test_the_client_settles_near_what_the_node_takes_and_every_start_is_taken_once():

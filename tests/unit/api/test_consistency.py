@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 
-from node.coordinator.engine import LeaderStats
+from node.coordinator.engine import Freshness, LeaderStats
 from node.errors import Unavailable
 from tests.api_server import Served
 
@@ -18,6 +20,7 @@ async def started(served: Served) -> str:
 
 
 async def test_a_stale_read_says_how_far_its_replica_was(served: Served) -> None:
+    served.engine.freshness = lambda: Freshness(applied_index=7, age_s=0.25)
     execution_id = await started(served)
     for path in (f"/v1/executions/{execution_id}", "/v1/executions"):
         async with served.http.get(path, params={"consistency": "stale"}) as response:
@@ -37,7 +40,7 @@ async def test_a_fresh_read_says_nothing_of_it(served: Served) -> None:
 
 
 async def test_a_node_without_a_replica_answers_a_stale_read_freshly(served: Served) -> None:
-    served.engine.replica = None
+    served.engine.freshness = lambda: None
     async with served.http.get("/v1/executions", params={"consistency": "stale"}) as response:
         assert response.status == 200
         assert "X-Applied-Index" not in response.headers
@@ -50,11 +53,13 @@ async def test_an_unknown_consistency_is_refused(served: Served) -> None:
 
 
 async def test_the_status_has_this_nodes_facts_and_the_leaders(served: Served) -> None:
-    served.engine.leader = LeaderStats(leader_id="n2", term=4, stats={"executions_live": 12})
+    served.engine.leader_stats = AsyncMock(
+        return_value=LeaderStats(leader_id="n2", term=4, stats={"executions_live": 12})
+    )
     async with served.http.get("/v1/status") as response:
         document = await response.json()
-    assert document["node_id"] == "n1"
-    assert document["engine"]["executions_live"] == 0
+    assert document["node_id"] == served.tenant.node.parts.links.node_id
+    assert document["engine"].keys() == served.tenant.node.call(served.engine.stats).keys()
     assert document["leader"] == {"id": "n2", "term": 4, "engine": {"executions_live": 12}}
 
 
@@ -63,9 +68,11 @@ async def test_a_node_is_not_ready_while_no_leader_answers_it(served: Served, le
     async with served.http.get("/readyz") as response:
         assert response.status == 200
     problem = Unavailable("no link").message
-    served.engine.leader = LeaderStats(leader_id=leader_id, term=4, stats=None, problem=problem)
+    served.engine.leader_stats = AsyncMock(
+        return_value=LeaderStats(leader_id=leader_id, term=4, stats=None, problem=problem)
+    )
     async with served.http.get("/readyz") as response:
         assert response.status == 503
-        assert "does not answer: no link" in (await response.json())["reason"]
+        assert problem in (await response.json())["reason"]
     async with served.http.get("/v1/status") as response:
         assert (await response.json())["leader"]["problem"] == problem

@@ -11,11 +11,18 @@ import pytest
 from node import errors
 from node.api.problems import CATALOGUE
 from node.coordinator.compiler import language_compiler
+from node.coordinator.operations import BreakerView
 from node.errors import ThaiyyalError
-from tests.api_server import Served
+from node.features.queues.questions import ForceBreaker, ListBreakers
+from tests.api_server import HOLD, Served
 from tests.features.executions.test_api import get, post
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
+
+
+BREAKER = BreakerView(
+    id="ab", tenant="t", step_type="http", destination="h:443", state="open", since=1.0, until=11.0, calls=20
+)
 
 
 async def document(served: Served) -> dict[str, Any]:
@@ -133,11 +140,15 @@ async def test_real_answers_keep_to_their_schemas(
     served: Served, method: str, template: str, path: str, body: Any
 ) -> None:
     await post(served, "/v1/workflows", {"id": "w", "workflow": NUMBER})
-    _, started = await post(served, "/v1/executions", {"workflow": NUMBER})
+    start = {"workflow": HOLD} if path.endswith("/why") else {"workflow": NUMBER, "wait_s": 60}
+    _, started = await post(served, "/v1/executions", start)
+    served.engine.responses = dict.fromkeys((ListBreakers, ForceBreaker), lambda _: [BREAKER])
     whole = await document(served)
     async with served.http.request(method, path.replace("ID", started["id"]), json=body) as response:
         content = await response.read()
-        check(whole, whole["paths"][template][method], response.status, response.content_type, content)
+    if path == "/v1/queues/q/pause":  # Queues belong to the whole cluster.
+        await post(served, "/v1/queues/q/resume", None)
+    check(whole, whole["paths"][template][method], response.status, response.content_type, content)
 
 
 async def test_what_the_request_schema_allows_is_accepted_and_what_it_forbids_is_refused(
@@ -148,7 +159,7 @@ async def test_what_the_request_schema_allows_is_accepted_and_what_it_forbids_is
     validator = jsonschema.Draft202012Validator(schema)
     bodies: list[tuple[Any, bool]] = [
         ({"workflow": NUMBER}, True),
-        ({"workflow": NUMBER, "priority": 9, "tags": {"a": "b"}, "inputs": {"x": 1}, "wait_s": 1}, True),
+        ({"workflow": NUMBER, "priority": 9, "tags": {"a": "b"}, "inputs": {"x": 1}, "wait_s": 60}, True),
         ({"workflow": NUMBER, "priority": 10}, False),
         ({"workflow": NUMBER, "wait_s": 301}, False),
         ({"workflow": NUMBER, "surprise": 1}, False),

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import threading
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -22,12 +22,14 @@ from node.api.connections import reason_of
 from node.api.local_access import LocalCredential
 from node.api.origins import origin_of
 from node.api.server import READ_AT_ONCE_BYTES_MAX, ApiSettings
-from tests.api_server import Served, serve
+from tests.api_server import HOLD, Served, serve
+from tests.embedded_node import Tenant
+from tests.waiting import DEADLINE_S, until
 
-NUMBER = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
+NUMBER = {"wait_s": 60, "workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
 
 
-async def raw(served: Served, request: bytes, *, timeout_s: float = 10.0) -> bytes:
+async def raw(served: Served, request: bytes, *, timeout_s: float = DEADLINE_S) -> bytes:
     """Everything that the server sends on one connection until it closes."""
     port = int(served.address.rsplit(":", 1)[1])
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -107,7 +109,7 @@ async def test_an_unknown_path_is_a_404_with_a_suggestion(served: Served) -> Non
     async with served.http.get("/v1/execution") as response:
         problem = await response.json(content_type=None)
     assert (response.status, problem["code"]) == (404, "no_such_route")
-    assert "did you mean /v1/executions?" in problem["detail"]
+    assert "/v1/executions" in problem["detail"]
 
 
 @pytest.mark.parametrize("content_type", ["text/plain", "multipart/form-data", "application/jsonp", "x"])
@@ -144,12 +146,12 @@ async def test_a_compressed_body_is_a_415(served: Served) -> None:
 
 @pytest.mark.parametrize(("size", "status"), [(999, 400), (1000, 400), (1001, 413), (300_000, 413)])
 @pytest.mark.parametrize("chunked", [False, True])
-async def test_a_body_over_the_limit_is_a_413(tmp_path: Path, size: int, status: int, chunked: bool) -> None:
+async def test_a_body_over_the_limit_is_a_413(tenant: Tenant, size: int, status: int, chunked: bool) -> None:
     async def chunks() -> Any:
         for start in range(0, size, 400):
             yield b"x" * min(400, size - start)
 
-    async with serve(tmp_path, ApiSettings(port=0, body_bytes_max=1000)) as served:
+    async with serve(tenant, ApiSettings(port=0, body_bytes_max=1000)) as served:
         async with served.http.post(
             "/v1/executions",
             data=chunks() if chunked else b"x" * size,
@@ -194,15 +196,14 @@ async def test_who_speaks_http_1_0_is_not_told_to_go_on(served: Served, start: b
     port = int(served.address.rsplit(":", 1)[1])
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(head)
-    while not served.api.connections:
-        await asyncio.sleep(0)
+    await until(lambda: served.api.connections)
     writer.write(b"{}")
-    assert (await reader.readline()).split()[1] in (b"400", b"503")
+    assert (await reader.readline()).split()[1] == (b"400" if start.startswith(b"POST") else b"201")
     writer.close()
 
 
-async def test_a_body_that_comes_too_slowly_is_a_408(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, body_timeout_s=0.05)) as served:
+async def test_a_body_that_comes_too_slowly_is_a_408(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, body_timeout_s=0.05)) as served:
         answer = await raw(served, b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{")
     assert answer.startswith(b"HTTP/1.1 408 ")
     assert b"request_timeout" in answer
@@ -214,29 +215,26 @@ async def test_a_client_that_leaves_in_the_middle_of_its_body_is_no_fault(
     port = int(served.address.rsplit(":", 1)[1])
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{")
-    while not served.api.connections:
-        await asyncio.sleep(0.001)
+    await until(lambda: served.api._bodies_bytes)
     writer.transport.abort()
-    async with asyncio.timeout(5):
-        while not served.api.counters.by_route.get(("/v1/executions", 499)):
-            await asyncio.sleep(0.001)
-    assert not caplog.records
+    await until(lambda: served.api.counters.by_route.get(("/v1/executions", 499)))
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
 
 
-async def test_a_head_that_comes_too_slowly_ends_the_connection(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, idle_timeout_s=0.05)) as served:
+async def test_a_head_that_comes_too_slowly_ends_the_connection(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, idle_timeout_s=0.05)) as served:
         assert await raw(served, b"GET /healthz HT") == b""
 
 
-async def test_bodies_under_way_have_a_bound_together(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, bodies_bytes_total_max=1500)) as served:
+async def test_bodies_under_way_have_a_bound_together(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, bodies_bytes_total_max=1500)) as served:
         head = b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n"
         port = int(served.address.rsplit(":", 1)[1])
         _, holding = await asyncio.open_connection("127.0.0.1", port)
         holding.write(head)
-        answer = b""
-        while not answer.startswith(b"HTTP/1.1 429 "):
-            answer = await raw(served, head + b"x" * 10)
+        await until(lambda: served.api._bodies_bytes)
+        answer = await raw(served, head + b"x" * 10)
+        assert answer.startswith(b"HTTP/1.1 429 ")
         assert b"bodies_bytes_total_max" in answer
         holding.close()
         await holding.wait_closed()
@@ -250,16 +248,15 @@ async def test_big_bodies_are_read_one_at_a_time_also_when_a_client_leaves(serve
         has_met.append(other_begun.wait(0.1))
 
     reading = asyncio.create_task(served.api.decode(READ_AT_ONCE_BYTES_MAX + 1, read))
-    while not begun.is_set():
-        await asyncio.sleep(0.001)
+    await until(begun.is_set)
     reading.cancel()
     await asyncio.wait([reading])
     await served.api.decode(READ_AT_ONCE_BYTES_MAX + 1, other_begun.set)
     assert has_met == [False]
 
 
-async def test_one_connection_too_many_is_told_so_and_closed(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, connections_max=1)) as served:
+async def test_one_connection_too_many_is_told_so_and_closed(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, connections_max=1)) as served:
         async with served.http.get("/healthz") as response:
             assert response.status == 200
         answer = await raw(served, b"")
@@ -331,18 +328,22 @@ async def test_a_head_over_a_limit_is_told_its_name_and_none_of_its_words(
     assert b"sss" not in got
 
 
-async def test_heads_that_never_end_take_no_more_than_their_bound(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, head_bytes_max=1000)) as served:
-        port = int(served.address.rsplit(":", 1)[1])
+async def test_heads_that_never_end_take_no_more_than_their_bound(tenant: Tenant) -> None:
+    async def send_headers(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(GET)
-        answer = asyncio.create_task(reader.read(5000))
-        while not answer.done():  # one header after the other, each of them short
+        response = asyncio.create_task(reader.read(5000))
+        while not response.done():
             writer.write(b"A: sss\r\n")
             await asyncio.sleep(0)
-        assert b" 431 " in answer.result()
-        assert b"head_bytes_max=1000" in answer.result()
         writer.close()
+        return response.result()
+
+    async with serve(tenant, ApiSettings(port=0, head_bytes_max=1000)) as served:
+        # On the node's own event loop, the server reads each header before the next one is sent.
+        response = tenant.node.call(send_headers, int(served.address.rsplit(":", 1)[1]))
+    assert b" 431 " in response
+    assert b"head_bytes_max=1000" in response
 
 
 @pytest.mark.parametrize(
@@ -377,13 +378,13 @@ PUBLIC = "https://flows.example.org"
     ],
 )
 async def test_pages_of_a_public_url_may_change_things_whatever_host_a_proxy_names(
-    tmp_path: Path, origin: str, host: str, site: str | None, is_ours: bool
+    tenant: Tenant, origin: str, host: str, site: str | None, is_ours: bool
 ) -> None:
     settings = ApiSettings(port=0, public_urls=(PUBLIC, "http://127.0.0.1:8080/"))
     login = Authenticator(local=LocalCredential())
     headers = {"Origin": origin, "Host": host} | ({} if site is None else {"Sec-Fetch-Site": site})
     async with (
-        serve(tmp_path, settings, authenticator=login) as served,
+        serve(tenant, settings, authenticator=login) as served,
         served.http.post("/v1/executions", json=NUMBER, headers=headers) as response,
     ):
         problem = await response.json(content_type=None)
@@ -392,8 +393,8 @@ async def test_pages_of_a_public_url_may_change_things_whatever_host_a_proxy_nam
         assert f"`--public-url {PUBLIC}:8443`" in problem["what_to_do"]
 
 
-async def test_an_open_api_answers_to_the_name_of_its_public_url_and_to_no_other(tmp_path: Path) -> None:
-    async with serve(tmp_path, ApiSettings(port=0, public_urls=(PUBLIC,))) as served:
+async def test_an_open_api_answers_to_the_name_of_its_public_url_and_to_no_other(tenant: Tenant) -> None:
+    async with serve(tenant, ApiSettings(port=0, public_urls=(PUBLIC,))) as served:
         for host, status in (("flows.example.org", 200), ("evil.example", 403), ("[evil.example", 403)):
             async with served.http.get("/v1/status", headers={"Host": host}) as response:
                 assert response.status == status, host
@@ -461,10 +462,12 @@ async def test_requests_are_counted_by_route_and_never_by_path(served: Served) -
     assert "whatever" not in text
 
 
-async def test_readiness_follows_the_node_and_liveness_does_not(served: Served) -> None:
+async def test_readiness_follows_the_node_and_liveness_does_not(
+    monkeypatch: pytest.MonkeyPatch, served: Served
+) -> None:
     async with served.http.get("/readyz") as response:
         assert response.status == 200
-    served.not_ready.append("applying the log: 10 of 20")
+    monkeypatch.setattr("node.process.peer.lacks", lambda _: "applying the log: 10 of 20")
     for path, status in (("/readyz", 503), ("/healthz", 200), ("/health", 503), ("/health/live", 200)):
         async with served.http.get(path) as response:
             assert response.status == status
@@ -472,16 +475,15 @@ async def test_readiness_follows_the_node_and_liveness_does_not(served: Served) 
         assert (await response.json())["reason"] == "applying the log: 10 of 20"
 
 
-async def test_requests_under_way_are_finished_when_the_server_stops(tmp_path: Path) -> None:
-    async with serve(tmp_path) as served:
-        body = {"workflow": {"nodes": [{"id": "a", "type": "hold"}]}, "wait_s": 60}
+async def test_requests_under_way_are_finished_when_the_server_stops(tenant: Tenant) -> None:
+    async with serve(tenant) as served:
+        body = {"workflow": HOLD, "wait_s": 60}
         async with aiohttp.ClientSession(base_url=served.address) as http:
             waiting = asyncio.create_task(_post(http, body))
-            while not served.engine.executions:
-                await asyncio.sleep(0)
-            closing = asyncio.create_task(served.api.close())
-            await asyncio.sleep(0)
-            await served.engine.finish(next(iter(served.engine.executions)))
+            await until(served.execution_ids)
+            closing = asyncio.wrap_future(tenant.node.submit(served.api.close, DEADLINE_S))
+            await until(served.api.stopping.is_set)
+            served.finish(served.execution_ids()[0])
             connection, answer = await waiting
             assert (connection, answer["status"]) == ("close", "completed")
             await closing

@@ -8,14 +8,15 @@ from msgspec.structs import replace
 from node.api import short_ids
 from node.api.questions import ListExecutions
 from node.coordinator.engine import Page
-from tests.api_server import Served
+from node.features.dead_letters.questions import ChangeSome, GroupLetters, ListLetters, PreviewLetters
+from tests.api_server import HOLD, Served
 from tests.features.executions.test_api import get, post
-
-HOLD = {"workflow": {"nodes": [{"id": "a", "type": "hold"}]}}
+from tests.features.steering.test_signals import started as start_one
+from tests.transcripts import transcribed
 
 
 async def started(served: Served, count: int) -> list[str]:
-    return [(await post(served, "/v1/executions", HOLD))[1]["id"] for _ in range(count)]
+    return [await start_one(served, HOLD) for _ in range(count)]
 
 
 async def test_the_end_that_the_console_shows_names_an_execution_on_every_route(served: Served) -> None:
@@ -37,17 +38,18 @@ async def test_dead_letters_of_an_execution_are_found_and_changed_by_a_part_of_i
     async with served.http.get(f"/v1/dead-letters:export?execution={id[-8:]}") as export:
         assert export.status == 200
     assert (await post(served, "/v1/dead-letters:purge", {"execution": id[-8:]}))[0] == 200
-    assert {asked[1].execution for asked in served.engine.letters.asked} == {id}
+    for kind in (ListLetters, GroupLetters, PreviewLetters, ChangeSome):
+        assert {each.filter.execution for each in served.engine.received(kind)} == {id}
     status, problem = await get(served, "/v1/dead-letters?execution=ffffffff")
     assert (status, problem["code"]) == (404, "not_found")
 
 
 async def test_a_part_of_several_ids_is_refused_and_lists_them(served: Served) -> None:
     ids = await started(served, 3)
-    status, problem = await get(served, f"/v1/executions/{ids[0][:8]}")
+    status, problem = await get(served, f"/v1/executions/{ids[0][:6]}")
     assert (status, problem["code"]) == (404, "not_found")
     assert all(id in problem["detail"] for id in ids)
-    assert "give more of the id" in problem["detail"]
+    assert problem["detail"].replace(repr(ids[0][:6]), "PART") == transcribed()
 
 
 async def test_what_is_too_short_or_in_the_middle_names_nothing(served: Served) -> None:
@@ -61,14 +63,13 @@ async def test_a_search_that_ended_at_its_bound_is_sure_of_long_ends_only(
 ) -> None:
     newest = max(await started(served, 3))  # of one millisecond any may be the last
     monkeypatch.setattr(short_ids, "pages_max", 1)
-    whole_list = served.engine.answers[ListExecutions]
 
-    def one_at_a_time(asked: ListExecutions) -> Page:
-        page: Page = whole_list(replace(asked, text=None, limit=1))
+    async def one_at_a_time(asked: ListExecutions) -> Page:
+        page: Page = await served.engine.real.ask(replace(asked, text=None, limit=1))
         assert page.cursor is not None
         return page
 
-    served.engine.answers[ListExecutions] = one_at_a_time
+    served.engine.responses[ListExecutions] = one_at_a_time
     assert (await get(served, f"/v1/executions/{newest[-10:]}"))[0] == 200
     status, problem = await get(served, f"/v1/executions/{newest[-9:]}")
-    assert (status, "may mean several" in problem["detail"]) == (404, True)
+    assert (status, newest in problem["detail"]) == (404, True)

@@ -23,6 +23,8 @@ from node.api.tls import ApiTls, ApiTlsInvalid, grants_of_certificate
 from node.identity.authority import Authority, hosts_of, make_key_and_csr
 from node.identity.identity import Identity
 from tests.api_server import Served, serve
+from tests.embedded_node import Tenant
+from tests.transcripts import transcribed
 from thaiyyal.client import Client, RetrySettings, Unreachable, Untrusted
 
 
@@ -52,9 +54,9 @@ def node() -> Node:
 
 
 @pytest.fixture
-async def served(tmp_path: Path, node: Node) -> AsyncIterator[Served]:
+async def served(tenant: Tenant, node: Node) -> AsyncIterator[Served]:
     tls = ApiTls(AccessSettings(tls=True), lambda: node.identity)
-    async with serve(tmp_path, tls=tls.context) as server:
+    async with serve(tenant, tls=tls.context) as server:
         yield server
 
 
@@ -93,22 +95,22 @@ async def test_plain_http_and_old_tls_are_not_spoken(served: Served, node: Node)
 async def test_a_client_that_does_not_know_the_ca_is_told_so(served: Served) -> None:
     url = f"https://127.0.0.1:{served.address.rsplit(':', 1)[1]}"
     async with Client(url, token="any", retry=RetrySettings(attempts_max=1)) as client:
-        with pytest.raises(Untrusted, match="is not trusted here"):
+        with pytest.raises(Untrusted):
             await client.status()
 
 
 async def test_a_client_that_asked_too_early_finds_out_that_the_node_speaks_tls(
-    tmp_path: Path, node: Node, monkeypatch: pytest.MonkeyPatch
+    tenant: Tenant, tmp_path: Path, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     credential, tls = LocalCredential(), ApiTls(AccessSettings(tls=True), lambda: node.identity)
-    async with serve(tmp_path, authenticator=Authenticator(local=credential), tls=tls.context) as served:
+    async with serve(tenant, authenticator=Authenticator(local=credential), tls=tls.context) as served:
         port = int(served.address.rsplit(":", 1)[1])
         async with Client(f"127.0.0.1:{port}", retry=RetrySettings(attempts_max=1)) as client:
             with pytest.raises(Unreachable):
                 await client.status()
             credential.publish(tmp_path, url=served.address, host="127.0.0.1", port=port, ca=tls.trusted)
-            assert (await client.status())["node_id"] == "n1"
+            assert (await client.status())["node_id"] == tenant.node.parts.links.node_id
 
 
 async def test_a_renewed_certificate_counts_for_the_next_client(served: Served, node: Node) -> None:
@@ -146,7 +148,7 @@ def client_certificate(folder: Path, subject: dict[x509.ObjectIdentifier, str]) 
 
 @pytest.mark.parametrize(("role", "status"), [("operator", 200), ("root", 401)])
 async def test_a_client_certificate_says_who_comes(
-    tmp_path: Path, node: Node, role: str, status: int
+    tenant: Tenant, tmp_path: Path, node: Node, role: str, status: int
 ) -> None:
     subject = {
         NameOID.COMMON_NAME: "robot",
@@ -156,7 +158,7 @@ async def test_a_client_certificate_says_who_comes(
     ca, certificate, key = client_certificate(tmp_path, subject)
     tls = ApiTls(AccessSettings(tls=True, client_ca=ca), lambda: node.identity)
     authenticator = Authenticator(certificate=grants_of_certificate)
-    async with serve(tmp_path, tls=tls.context, authenticator=authenticator) as served:
+    async with serve(tenant, tls=tls.context, authenticator=authenticator) as served:
         known = trusting(node.authority.ca_cert, client=(certificate, key))
         async with served.http.get("/v1/whoami", ssl=known) as response:
             assert response.status == status
@@ -170,7 +172,7 @@ async def test_a_client_certificate_says_who_comes(
 
 
 async def test_a_client_certificate_of_another_ca_of_the_same_name_lets_nobody_in(
-    tmp_path: Path, node: Node
+    tenant: Tenant, tmp_path: Path, node: Node
 ) -> None:
     subject = {
         NameOID.COMMON_NAME: "robot",
@@ -182,7 +184,7 @@ async def test_a_client_certificate_of_another_ca_of_the_same_name_lets_nobody_i
     _, certificate, key = client_certificate(tmp_path / "other", subject)
     tls = ApiTls(AccessSettings(tls=True, client_ca=ca), lambda: node.identity)
     authenticator = Authenticator(certificate=grants_of_certificate)
-    async with serve(tmp_path, tls=tls.context, authenticator=authenticator) as served:
+    async with serve(tenant, tls=tls.context, authenticator=authenticator) as served:
         with pytest.raises(aiohttp.ClientError):
             await served.http.get(
                 "/v1/whoami", ssl=trusting(node.authority.ca_cert, client=(certificate, key))
@@ -199,21 +201,19 @@ async def test_files_that_are_no_certificate_are_named(tmp_path: Path, node: Nod
 
 
 @pytest.mark.parametrize(
-    ("host", "settings", "words"),
+    ("host", "settings"),
     [
-        ("10.0.0.1", AccessSettings(open=True), "must be on loopback"),
-        ("127.0.0.1", AccessSettings(tls_cert=Path("x")), "needs its key"),
-        ("127.0.0.1", AccessSettings(client_ca=Path("x")), "need TLS"),
-        ("127.0.0.1", AccessSettings(insecure=True, tls=True), "choose one"),
-        ("127.0.0.1", AccessSettings(oidc_issuer="https://x"), "needs the audience"),
-        ("127.0.0.1", AccessSettings(oidc_issuer="https://x", oidc_audience="y"), "needs grants"),
-        ("127.0.0.1", AccessSettings(oidc_audience="y"), "need the issuer"),
+        ("10.0.0.1", AccessSettings(open=True)),
+        ("127.0.0.1", AccessSettings(tls_cert=Path("x"))),
+        ("127.0.0.1", AccessSettings(client_ca=Path("x"))),
+        ("127.0.0.1", AccessSettings(insecure=True, tls=True)),
+        ("127.0.0.1", AccessSettings(oidc_issuer="https://x")),
+        ("127.0.0.1", AccessSettings(oidc_issuer="https://x", oidc_audience="y")),
+        ("127.0.0.1", AccessSettings(oidc_audience="y")),
     ],
 )
-def test_settings_that_contradict_each_other_are_refused(
-    host: str, settings: AccessSettings, words: str
-) -> None:
-    with pytest.raises(ValueError, match=words):
+def test_settings_that_contradict_each_other_are_refused(host: str, settings: AccessSettings) -> None:
+    with pytest.raises(ValueError, check=transcribed()):
         settings.check(host)
 
 

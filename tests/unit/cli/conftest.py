@@ -1,16 +1,14 @@
-"""The command in this process, against an API over the memory engine."""
+"""Runs the CLI in this process for asynchronous tests."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from pathlib import Path
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 import pytest
 
 from cli.main import main
-from tests.api_server import Served, serve
 from tests.transcripts import note_command
 
 
@@ -21,12 +19,6 @@ class Result(NamedTuple):
 
 
 Command = Callable[..., Awaitable[Result]]
-
-
-@pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[Served]:
-    async with serve(tmp_path) as server:
-        yield server
 
 
 @pytest.fixture

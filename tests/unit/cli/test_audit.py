@@ -1,55 +1,87 @@
-"""`thaiyyal-node audit` against an API over records in memory."""
+"""Tests `thaiyyal-node audit` with a real audit log."""
 
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
+from node.api.local_access import local_subject
 from tests.api_server import Served
+from tests.embedded_node import Tenant, embedded_node
+from tests.transcripts import normalize, transcribed
 from tests.unit.cli.conftest import Command
 
 
+@pytest.fixture(scope="module")
+def tenant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenant]:
+    """A private node with a short audit log, in which two tenants have set the key `x`."""
+    with embedded_node(tmp_path_factory.mktemp("node") / "data") as node:
+        for name in ("default", "acme"):
+            assert node.cli("kv", "set", "x", "1", env={"THAIYYAL_TENANT": name}).returncode == 0
+        yield node.new_tenant()
+
+
 @pytest.fixture
-def ca(served: Served, tmp_path: Path) -> str:
-    path = tmp_path / "ca.crt"
-    path.write_bytes(served.audit.ca_cert)
-    return str(path)
+def ca(tenant: Tenant) -> str:
+    return str(tenant.node.data_dir / "security" / "ca.crt")
 
 
 async def test_list_is_a_line_for_each_record(served: Served, command: Command) -> None:
-    status, out, err = await command("audit", "list", "--limit", "1", "--node", served.address)
+    listing = ("audit", "list", "--target", "x", "--node", served.address)
+    [record] = json.loads((await command(*listing, "--json", "--tenant", "acme")).out)["records"]
+    assert record["tenant"] == "acme"
+    status, out, err = await command(*listing, "--limit", "1")
     assert status == 0
-    assert out.split("\t")[:6] == ["2", "1970-01-01 00:00:01", "local:ann", "", "startExecution", "x"]
-    assert "--cursor 2" in err
-    _, out, _ = await command("audit", "list", "--json", "--tenant", "acme", "--node", served.address)
-    assert [record["number"] for record in json.loads(out)["records"]] == [2]
+    time = datetime.fromtimestamp(record["at"] // 1000, UTC).strftime("%F %T")
+    assert out.split("\t")[:6] == [
+        str(record["number"]),
+        time,
+        local_subject(),
+        "127.0.0.1",
+        record["action"],
+        "x",
+    ]
+    assert f"--cursor {record['number']}" in err
 
 
 @pytest.mark.parametrize(
-    ("moment", "numbers"),
-    [("19700101", [2, 1]), ("1970-01-01t00:00:01z", [2, 1]), ("2016-12-31T23:59:60Z", []), ("2h", [])],
+    ("moment", "count"),
+    [
+        ("19700101", 2),
+        ("1970-01-01t00:00:01z", 2),
+        ("2h", 2),
+        ("2016-12-31T23:59:60Z", 2),
+        ("29990101", 0),
+        ("0s", 0),
+    ],
 )
 async def test_a_list_begins_at_any_form_of_a_time(
-    served: Served, command: Command, moment: str, numbers: list[int]
+    served: Served, command: Command, moment: str, count: int
 ) -> None:
-    _, out, err = await command("audit", "list", "--json", "--since", moment, "--node", served.address)
+    _, out, err = await command(
+        "audit", "list", "--json", "--target", "x", "--since", moment, "--node", served.address
+    )
     assert err == ""
-    assert [record["number"] for record in json.loads(out)["records"]] == numbers
+    assert len(json.loads(out)["records"]) == count
 
 
 async def test_an_export_is_whole_or_not_there_and_verifies(
-    served: Served, command: Command, tmp_path: Path, ca: str
+    tenant: Tenant, served: Served, command: Command, tmp_path: Path, ca: str
 ) -> None:
     file = tmp_path / "audit.jsonl"
     status, out, _ = await command("audit", "export", str(file), "--node", served.address)
-    assert (status, out) == (0, f"{file}: 2 records\n")
+    count = file.read_text().count('"action":')
+    assert (status, str(file) in out, str(count) in out.split()) == (0, True, True)
     status, out, _ = await command("audit", "verify", str(file), "--ca", ca)
     assert status == 0
-    assert f"{file} is sound: records 1 to 2 of the audit log, cluster c1" in out
+    assert {str(file), "1", str(count), tenant.node.parts.links.cluster_id} <= set(re.split(r"[\s,;]", out))
     status, _, err = await command("audit", "export", str(file), "--node", served.address)
-    assert (status, "there already" in err) == (2, True)
+    assert (status, err) == (2, transcribed())
     status, _, err = await command("audit", "export", "x", "--execution", "none", "--node", served.address)
     assert (status, Path("x").exists()) == (4, False)
 
@@ -59,13 +91,14 @@ async def test_verify_names_the_first_record_that_is_wrong(
 ) -> None:
     file = tmp_path / "audit.jsonl"
     await command("audit", "export", str(file), "--node", served.address)
+    line = next(n for n, text in enumerate(file.read_text().splitlines(), 1) if '"tenant":"acme"' in text)
     file.write_bytes(file.read_bytes().replace(b'"tenant":"acme"', b'"tenant":"else"'))
     status, _, err = await command("audit", "verify", str(file), "--ca", ca)
     assert status == 1
-    assert "record 2 (line 3) does not fit its hash" in err
+    assert {str(line - 1), str(line)} <= set(re.findall(r"\d+", err.replace(str(file), "")))
     status, out, _ = await command("audit", "verify", str(file), "--ca", ca, "--json")
     assert status == 1
-    assert {"sound": False, "line": 3, "record": 2}.items() <= json.loads(out).items()
+    assert {"sound": False, "line": line, "record": line - 1}.items() <= json.loads(out).items()
 
 
 async def test_verify_needs_a_certificate_or_says_what_it_leaves_out(
@@ -77,9 +110,9 @@ async def test_verify_needs_a_certificate_or_says_what_it_leaves_out(
     status, _, err = await command("audit", "verify", str(file))
     assert (status, "--ca" in err) == (2, True)
     status, _, err = await command("audit", "verify", str(file), "--ca", str(file))
-    assert (status, "no certificate" in err) == (2, True)
+    assert (status, err) == (2, transcribed())
     status, out, _ = await command("audit", "verify", str(file), "--chain-only")
-    assert (status, "was not checked" in out) == (0, True)
+    assert (status, re.sub(r"\d+", "N", normalize(out))) == (0, transcribed())
 
 
 @pytest.mark.parametrize("moment", ["yesterday", "2026-13-01", "-5"])

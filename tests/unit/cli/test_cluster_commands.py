@@ -2,29 +2,39 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
+import re
 import sys
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from io import StringIO
-from pathlib import Path
+from unittest.mock import AsyncMock, call
 
 import pytest
 from msgspec import structs
 from rich.console import Console
 
+from cli.commands.drain import how_to_leave
 from cli.commands.status import level_line
 from cli.commands.token import start_line
 from cli.commands.top import Reading, picture
 from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, short_ids, survival_line
 from cli.output import plain_table
-from node.cluster.admin import ClusterView
 from node.cluster.control_settings import ControlSettings
 from node.errors import Unavailable
-from tests.api_cluster import MemoryCluster, SeenFrom
-from tests.api_server import Served, serve
+from node.process.links import VERSION
+from tests.api_cluster import leader as leader
+from tests.api_cluster import members_of, override_member, override_view, serve_member, settled
+from tests.api_cluster import rig as rig
+from tests.api_server import DEAD, Served
+from tests.cluster_rig import Rig
+from tests.embedded_node import Tenant
+from tests.features.queues.test_scaling import report_load
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
+from tests.unit.cli.test_doctor import CLUSTER
+from tests.unit.cli.test_doctor import member as member_row
+from tests.waiting import until
 from thaiyyal.client import Client
 from thaiyyal.cluster import Cluster, Member, Token
 
@@ -32,15 +42,20 @@ TOKEN = Token(id="t1", role="any", created_at="", expires_at="", uses_left=1, te
 
 
 @pytest.fixture
-async def cluster(served: Served) -> Cluster:
-    async with Client(served.address) as client:
-        return await client.cluster.view()
+def cluster() -> Cluster:
+    return replace(CLUSTER, members=4, commit_index=120)
 
 
 @pytest.fixture
-async def members(served: Served) -> tuple[Member, ...]:
-    async with Client(served.address) as client:
-        return await client.cluster.members()
+def members() -> tuple[Member, ...]:
+    return (
+        member_row("n1", address="host1:7411", slots=2, vote="leader"),
+        member_row("n2", address="host2:7411", lag_entries=3, rtt_ms=0.412),
+        member_row("n3", address="host3:7411", rtt_ms=1.5),
+        member_row(
+            "w4aa", address="host4:7411", role="worker", vote="none", queues=("gpu",), labels={"zone": "b"}
+        ),
+    )
 
 
 def seen(renderable: object, width: int = 200) -> str:
@@ -54,11 +69,12 @@ def seen(renderable: object, width: int = 200) -> str:
 
 
 async def test_members_show_vote_status_load_lag_rtt_and_why_one_is_not_up(
-    served: Served, command: Command
+    leader: Served, command: Command
 ) -> None:
-    served.cluster.change("n3", status="deaf", detail="no answer on its task link for 4 s")
-    served.cluster.change("n2", draining=True)
-    status, out, err = await command("members", "--node", served.address)
+    override_member(leader, "n3", lag_entries=0, status="deaf", detail="no answer on its task link for 4 s")
+    override_member(leader, "n2", draining=True, lag_entries=3, rtt_ms=0.412)
+    override_member(leader, "w4aa", queues=["gpu"], labels={"zone": "b"})
+    status, out, err = await command("members", "--node", leader.address)
     assert status == 0
     lines = [line.split("\t") for line in out.splitlines()]
     assert [line[0] for line in lines] == ["n1*", "n2", "n3", "w4aa"]
@@ -68,8 +84,8 @@ async def test_members_show_vote_status_load_lag_rtt_and_why_one_is_not_up(
     assert lines[1][6] == "0.4 ms"
     assert lines[3][8:10] == ["gpu", "zone=b"]
     assert lines[2][10] == "no answer on its task link for 4 s"
-    assert "survives" in err
-    _, out, _ = await command("members", "--json", "--node", served.address)
+    assert err == transcribed()
+    _, out, _ = await command("members", "--json", "--node", leader.address)
     assert json.loads(out)[3]["labels"] == {"zone": "b"}
 
 
@@ -115,75 +131,65 @@ async def test_what_nobody_counts_is_shown_as_unknown(members: tuple[Member, ...
 
 
 @pytest.mark.parametrize(
-    ("fields", "words"),
+    ("fields", "values"),
     [
-        ({}, "survives the loss of 1 voter (3 of 3 voters live)"),
-        ({"losses_survived": 2, "voters": 5, "voters_live": 5}, "survives the loss of 2 voters"),
-        ({"losses_survived": 0, "voters_live": 2}, "survives no loss of a voter (2 of 3 voters live)"),
-        ({"losses_survived": -1, "voters_live": 1}, "no majority: 1 of 3 voters live"),
-        ({"leader_id": None}, "no leader: 3 of 3 voters are seen"),
-        ({"leader_id": None, "next": "no leader for 9 s: n1 sees 1 of 3 voters"}, "n1 sees 1 of 3 voters"),
-        ({"next": "n3 catches up, 800 entries to go"}, "; next: n3 catches up, 800 entries to go"),
+        ({}, ["1", "3"]),
+        ({"losses_survived": 2, "voters": 5, "voters_live": 5}, ["2"]),
+        ({"losses_survived": 0, "voters_live": 2}, ["2", "3"]),
+        ({"losses_survived": -1, "voters_live": 1}, ["1", "3"]),
+        ({"leader_id": None}, ["3"]),
+        ({"leader_id": None, "next": "no leader for 9 s: n1 sees 1 of 3 voters"}, ["n1", "1", "3"]),
+        ({"next": "n3 catches up, 800 entries to go"}, ["n3", "800"]),
         (
             {"losses_survived": 0, "voters": 1, "voters_live": 1, "members": 1},
-            "2 more nodes would make it 3 voters: thaiyyal-node token create",
+            ["2", "3"],
         ),
-        ({"losses_survived": 0, "voters": 1, "voters_live": 1, "members": 2}, "1 more node would make it 3"),
+        ({"losses_survived": 0, "voters": 1, "voters_live": 1, "members": 2}, ["1", "3"]),
     ],
 )
 async def test_one_line_says_what_is_survived_and_what_is_waited_for(
-    cluster: Cluster, fields: dict[str, object], words: str
+    cluster: Cluster, fields: dict[str, object], values: list[str]
 ) -> None:
     line = survival_line(replace(cluster, **fields))  # type: ignore[arg-type]
-    assert words in line
+    assert line == transcribed(*values)
     assert "\n" not in line
 
 
 async def test_one_line_says_who_holds_the_feature_level_back(cluster: Cluster) -> None:
     assert level_line(cluster) == ""
     behind = replace(cluster, feature_level=1, feature_level_max=2, feature_level_held_by=["n2", "n3"])
-    assert level_line(behind) == "feature level 1 of 2; held back by n2, n3"
+    assert level_line(behind) == transcribed("1", "2", "n2", "n3")
     many = replace(behind, feature_level_held_by=[f"n{number}" for number in range(7)])
-    assert level_line(many).endswith("held back by n0, n1, n2, n3, n4 and 2 more")
-    assert level_line(replace(behind, feature_level_held_by=[])).endswith("it is being raised")
+    assert level_line(many) == transcribed("n0", "n1", "n2", "n3", "n4", "2")
+    assert level_line(replace(behind, feature_level_held_by=[])) == transcribed()
 
 
-async def test_status_begins_with_that_line(served: Served, command: Command) -> None:
-    status, out, _ = await command("status", "--node", served.address)
+async def test_status_begins_with_that_line(leader: Served, command: Command) -> None:
+    status, out, _ = await command("status", "--node", leader.address)
     assert status == 0
-    assert out.splitlines()[0] == "survives the loss of 1 voter (3 of 3 voters live)"
-    assert "nodes up\t" in out
+    assert out.splitlines()[0] == transcribed("1", "3")
+    assert next(line for line in out.splitlines() if line.endswith("\t4")) == transcribed()
     assert "cluster.losses_survived" not in out
-    _, out, _ = await command("status", "--all", "--node", served.address)
+    _, out, _ = await command("status", "--all", "--node", leader.address)
     assert "cluster.losses_survived\t1" in out
-    _, out, _ = await command("status", "--json", "--node", served.address)
+    _, out, _ = await command("status", "--json", "--node", leader.address)
     assert json.loads(out)["cluster_state"]["losses_survived"] == 1
 
 
 async def test_status_tells_of_the_node_even_when_the_cluster_has_no_leader(
     served: Served, command: Command
 ) -> None:
-    served.cluster.fail_with = Unavailable("the cluster has had no leader for 10 s")
+    served.admin.fail_with = Unavailable("the cluster has had no leader for 10 s")
     status, out, err = await command("status", "--node", served.address)
     assert status == 0
-    assert "version\t0.0.0-test" in out
-    assert "nothing is known of the cluster: the cluster has had no leader for 10 s" in err
+    assert f"version\t{VERSION}" in out
+    assert err == transcribed("10")
 
 
-async def test_status_waits_for_what_a_node_without_a_leader_sees(
-    served: Served, command: Command, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_status_waits_for_what_a_node_without_a_leader_sees(served: Served, command: Command) -> None:
     """The node looks for a leader for some seconds before it tells."""
-    for node_id in served.cluster.nodes:
-        served.cluster.change(node_id, vote="voter")
-    served.cluster.next = "no leader for 9 s: n1 sees 1 of 3 voters"
-    answer = SeenFrom.view
-
-    async def late(self: SeenFrom) -> ClusterView:
-        await asyncio.sleep(ControlSettings().view_patience_s + 0.2)
-        return await answer(self)
-
-    monkeypatch.setattr(SeenFrom, "view", late)
+    delay_s = ControlSettings().view_patience_s + 0.2
+    override_view(served, delay_s=delay_s, leader_id=None, next="no leader for 9 s: n1 sees 1 of 3 voters")
     status, out, _ = await command("status", "--node", served.address)
     assert status == 0
     assert out.startswith("no leader for 9 s: n1 sees 1 of 3 voters")
@@ -192,7 +198,7 @@ async def test_status_waits_for_what_a_node_without_a_leader_sees(
 # --- tokens -----------------------------------------------------------------------------------------------
 
 
-async def test_a_token_comes_with_the_line_to_paste(served: Served, command: Command) -> None:
+async def test_a_token_comes_with_the_line_to_paste(tenant: Tenant, leader: Served, command: Command) -> None:
     status, out, err = await command(
         "token",
         "create",
@@ -205,23 +211,28 @@ async def test_a_token_comes_with_the_line_to_paste(served: Served, command: Com
         "--note",
         "x",
         "--node",
-        served.address,
+        leader.address,
     )
     assert status == 0
-    [token] = served.cluster.made.values()
-    assert out.strip() == (
-        "thaiyyal-node start --join host1:7411,host2:7411 --token tnj1-fingerprint-secret0 --role worker"
+    [token] = tenant.node.call(leader.admin.tokens)
+    assert re.fullmatch(
+        r"thaiyyal-node start --join n1.test:7411,n2.test:7411 --token text-\w+ --role worker", out.strip()
     )
     assert f"thaiyyal-node token revoke {token.id}" in err
-    assert "2 times" in err
-    assert (token.role, token.uses_left, token.expires_at - token.created_at) == ("worker", 2, 1800.0)
+    assert re.search(r"\b2\b", err)
+    assert (token.role, token.uses_left, token.expires_at - token.created_at) == (
+        "worker",
+        2,
+        pytest.approx(1800, abs=1),
+    )
 
 
-async def test_a_token_for_scripts_is_the_token_alone(served: Served, command: Command) -> None:
-    _, out, err = await command("token", "create", "-q", "--node", served.address)
-    assert (out, err) == ("tnj1-fingerprint-secret0\n", "")
-    _, out, _ = await command("token", "create", "--json", "--node", served.address)
-    assert json.loads(out)["text"] == "tnj1-fingerprint-secret1"
+async def test_a_token_for_scripts_is_the_token_alone(leader: Served, command: Command) -> None:
+    _, out, err = await command("token", "create", "-q", "--node", leader.address)
+    assert re.fullmatch(r"text-\w+\n", out)
+    assert err == ""
+    _, out, _ = await command("token", "create", "--json", "--node", leader.address)
+    assert re.fullmatch(r"text-\w+", json.loads(out)["text"])
 
 
 async def test_on_one_machine_the_line_gives_the_new_node_free_ports_and_a_directory_of_its_own(
@@ -244,111 +255,113 @@ async def test_dead_members_are_not_named_for_joining(members: tuple[Member, ...
     assert "--join host2:7411,host3:7411 " in start_line(TOKEN, some)
 
 
-async def test_tokens_are_listed_without_their_text_and_revoked(served: Served, command: Command) -> None:
-    _, _, err = await command("token", "list", "--node", served.address)
+async def test_tokens_are_listed_without_their_text_and_revoked(
+    tenant: Tenant, leader: Served, command: Command
+) -> None:
+    _, _, err = await command("token", "list", "--node", leader.address)
     assert "thaiyyal-node token create" in err
-    await command("token", "create", "--note", "rack 4", "--node", served.address)
-    [token_id] = served.cluster.made
-    _, out, _ = await command("token", "list", "--node", served.address)
+    await command("token", "create", "--note", "rack 4", "--node", leader.address)
+    [made] = tenant.node.call(leader.admin.tokens)
+    token_id = made.id
+    _, out, _ = await command("token", "list", "--node", leader.address)
     assert out.split("\t")[:3] == [token_id, "any", "1"]
-    assert "secret" not in out
-    _, out, _ = await command("token", "list", "--json", "--node", served.address)
+    assert "text-" not in out
+    _, out, _ = await command("token", "list", "--json", "--node", leader.address)
     assert json.loads(out)[0]["note"] == "rack 4"
-    made = served.cluster.made[token_id]
     for gone in ({"uses_left": 0}, {"expires_at": 0.0}):
-        served.cluster.made[token_id] = structs.replace(made, **gone)
-        _, out, err = await command("token", "list", "--node", served.address)
-        assert (out, "no token can be used" in err) == ("", True)
-    assert (await command("token", "revoke", token_id, "--node", served.address)).status == 0
-    status, _, err = await command("token", "revoke", token_id, "--node", served.address)
+        leader.admin.tokens = AsyncMock(return_value=[structs.replace(made, **gone)])
+        _, out, err = await command("token", "list", "--node", leader.address)
+        assert (out, err) == ("", transcribed())
+    assert (await command("token", "revoke", token_id, "--node", leader.address)).status == 0
+    status, _, err = await command("token", "revoke", token_id, "--node", leader.address)
     assert (status, "not_found" in err) == (4, True)
 
 
 # --- a node goes ------------------------------------------------------------------------------------------
 
 
-async def test_a_worker_is_paused_and_resumed(served: Served, command: Command) -> None:
-    status, out, _ = await command("workers", "pause", "n2", "--by", "ann", "--node", served.address)
+async def test_a_worker_is_paused_and_resumed(leader: Served, command: Command) -> None:
+    status, out, _ = await command("workers", "pause", "n2", "--by", "ann", "--node", leader.address)
     assert (status, out.split()) == (0, ["n2", "paused"])
-    async with Client(served.address) as client:
+    async with Client(leader.address) as client:
         [member] = [member for member in await client.cluster.members() if member.id == "n2"]
-    assert (member.paused, member.paused_by) == (True, "ann")
-    status, out, _ = await command("workers", "resume", "n2", "--node", served.address)
+    assert (member.paused, member.paused_by, member.raw["claimed_by"]) == (True, "anonymous", "ann")
+    status, out, _ = await command("workers", "resume", "n2", "--node", leader.address)
     assert (status, out.split()) == (0, ["n2", "up"])
 
 
-async def test_a_drain_can_be_waited_for_and_taken_back(served: Served, command: Command) -> None:
-    status, _, err = await command("drain", "n2", "--node", served.address)
-    node = served.address.removeprefix("http://")
+async def test_a_drain_can_be_waited_for_and_taken_back(rig: Rig, leader: Served, command: Command) -> None:
+    rig.tasks.counts["w4aa"] = 1
+    status, _, err = await command("drain", "w4aa", "--node", leader.address)
+    node = leader.address.removeprefix("http://")
     assert status == 0
-    assert f"1 tasks run; take it back with: THAIYYAL_NODE={node} thaiyyal-node drain n2 --off\n" in err
-    assert (await command("drain", "host2:7411", "--off", "--node", served.address)).status == 0
-    assert not served.cluster.nodes["n2"].draining
-    status, _, err = await command("drain", "n2", "--wait", "--timeout", "0.01", "--node", served.address)
+    assert err == transcribed(f"THAIYYAL_NODE={node} thaiyyal-node drain w4aa --off\n")
+    assert (await command("drain", "w4aa.test:7411", "--off", "--node", leader.address)).status == 0
+    assert not members_of(leader)["w4aa"].draining
+    status, _, err = await command("drain", "w4aa", "--wait", "--timeout", "0.01", "--node", leader.address)
     assert status == 1
-    assert "n2 is not drained after 0.01 s: 1 tasks run, it is a voter" in err
-    served.cluster.change("n2", running=0)
-    status, _, err = await command("drain", "n2", "--wait", "--node", served.address)
-    assert (status, "on that host: thaiyyal-node leave --node 127.0.0.1:7402\n" in err) == (0, True)
-    served.cluster.change("n2", api_address="host2:7410")
-    _, _, err = await command("drain", "n2", "--wait", "--node", served.address)
-    assert "go with: thaiyyal-node leave --node host2:7410\n" in err
+    assert err == transcribed("w4aa", "0.01")
+    rig.tasks.counts["w4aa"] = 0
+    status, _, err = await command("drain", "w4aa", "--wait", "--node", leader.address)
+    assert (status, err.splitlines()[-1]) == (0, transcribed("thaiyyal-node leave --node w4aa.test:7410"))
+    on_loopback = member_row("n2", api_address="127.0.0.1:7402")
+    assert how_to_leave(on_loopback) == transcribed("thaiyyal-node leave --node 127.0.0.1:7402")
 
 
-async def test_a_node_leaves_when_it_is_asked_itself(tmp_path: Path, command: Command) -> None:
-    cluster = MemoryCluster()
-    async with serve(tmp_path, cluster=cluster, node_id="n2") as second:
-        status, _, err = await command("leave", "--node", f"{second.address},127.0.0.1:1", "--yes")
-        assert (status, "leave is about one node" in err) == (2, True)
+async def test_a_node_leaves_when_it_is_asked_itself(tenant: Tenant, rig: Rig, command: Command) -> None:
+    async with serve_member(tenant, rig, "n2") as second:
+        status, _, err = await command("leave", "--node", f"{second.address},{DEAD}", "--yes")
+        assert (status, err) == (2, transcribed())
         status, _, err = await command("leave", "--yes", "--node", second.address)
-    assert (status, "n2 leaves" in err) == (0, True)
-    assert cluster.left == ["n2"]
+    assert (status, err) == (0, transcribed("n2"))
+    assert await until(lambda: [name for name, node in rig.nodes.items() if node.left]) == ["n2"]
 
 
-async def test_the_last_node_does_not_leave(tmp_path: Path, command: Command) -> None:
-    cluster = MemoryCluster()
-    cluster.nodes = {"n1": cluster.nodes["n1"]}
-    async with serve(tmp_path, cluster=cluster) as only:
-        status, _, err = await command("leave", "--yes", "--node", only.address)
-    assert (status, "is the only member" in err) == (4, True)
-    assert cluster.left == []
+async def test_the_last_node_does_not_leave(served: Served, command: Command) -> None:
+    status, _, err = await command("leave", "--yes", "--node", served.address)
+    assert (status, err.replace(served.tenant.node.parts.links.node_id, "NODE")) == (4, transcribed())
+    assert "leave" not in served.admin.calls
 
 
-async def test_leadership_is_handed_over(served: Served, command: Command) -> None:
-    _, out, _ = await command("transfer-leadership", "n3", "--node", served.address)
-    assert out == "n3 leads\n"
-    _, out, _ = await command("transfer-leadership", "--node", served.address)
-    assert out == "n1 leads\n"
-    status, _, err = await command("transfer-leadership", "w4", "--node", served.address)
-    assert (status, "w4aa does not vote (conflict)" in err) == (4, True)
+async def test_leadership_is_handed_over(leader: Served, command: Command) -> None:
+    _, out, _ = await command("transfer-leadership", "n3", "--node", leader.address)
+    assert out == transcribed("n3")
+    await settled(leader)
+    _, out, _ = await command("transfer-leadership", "--node", leader.address)
+    [name] = [each.id for each in members_of(leader).values() if each.vote == "leader"]
+    assert (name != "n3", name in out) == (True, True)
+    status, _, err = await command("transfer-leadership", "w4", "--node", leader.address)
+    assert (status, err) == (4, transcribed("w4aa", "(conflict)"))
 
 
 async def test_a_node_is_removed_after_a_yes_only(
-    served: Served, command: Command, monkeypatch: pytest.MonkeyPatch
+    leader: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("os.isatty", lambda descriptor: False)
-    status, _, err = await command("remove", "w4", "--node", served.address)
-    assert (status, "add --yes" in " ".join(err.split())) == (2, True)
+    status, _, err = await command("remove", "w4", "--node", leader.address)
+    assert (status, "--yes" in " ".join(err.split())) == (2, True)
     monkeypatch.setattr("os.isatty", lambda descriptor: True)
     monkeypatch.setattr(sys, "stdin", StringIO("n\n"))
-    status, _, err = await command("remove", "w4", "--node", served.address)
-    assert (status, "nothing was done" in err) == (1, True)
-    assert "Forget w4aa at host4:7411 (worker, up) for ever?" in err
-    status, _, err = await command("remove", "w4", "--yes", "--node", served.address)
-    assert (status, "w4aa is up and not drained" in err) == (4, True)
+    status, _, err = await command("remove", "w4", "--node", leader.address)
+    assert (status, err) == (1, transcribed("w4aa", "w4aa.test:7411"))
+    status, _, err = await command("remove", "w4", "--yes", "--node", leader.address)
+    assert (status, err) == (4, transcribed("w4aa"))
     monkeypatch.setattr(sys, "stdin", StringIO("y\n"))
-    assert (await command("remove", "w4", "--force", "--node", served.address)).status == 0
-    assert served.cluster.removed == [("w4aa", True)]
+    assert (await command("remove", "w4", "--force", "--node", leader.address)).status == 0
+    assert "w4aa" not in members_of(leader)
 
 
 # --- top --------------------------------------------------------------------------------------------------
 
 
-async def test_top_once_is_one_picture(served: Served, command: Command) -> None:
-    status, out, _ = await command("top", "--once", "--node", served.address)
+async def test_top_once_is_one_picture(rig: Rig, leader: Served, command: Command) -> None:
+    report_load(leader)
+    rig.tasks.counts = dict.fromkeys(members_of(leader), 1)
+    override_view(leader, executions_live=5, tasks_running=4, tasks_queued=2, commit_index=120)
+    status, out, _ = await command("top", "--once", "--node", leader.address)
     assert status == 0
-    assert "led by n1 at host1:7411" in out
-    assert "executions 5 live   tasks 4 running, 2 queued   log 120" in out
+    assert "n1.test:7411" in out.splitlines()[0]
+    assert out.splitlines()[2] == transcribed("5", "4", "2", "120")
     assert "4/8" in out
     assert "w4aa" in out
     queue = next(line.split() for line in out.splitlines() if line.startswith("default"))
@@ -360,12 +373,12 @@ async def test_top_shows_rates_and_stuck_executions(cluster: Cluster, members: t
     now = Reading(12.0, replace(cluster, commit_index=320, executions_without_next_step=2), members)
     text = seen(picture(before, now))
     assert "log 320 (+100/s)" in text
-    assert "2 executions have no next step" in text
-    assert "have no next step" not in seen(picture(None, before))
+    assert text == transcribed("2")
+    assert seen(picture(None, before)) == transcribed()
 
 
-async def test_several_addresses_are_tried_in_turn(served: Served, command: Command) -> None:
-    status, out, _ = await command("members", "--node", f"127.0.0.1:1,{served.address}")
+async def test_several_addresses_are_tried_in_turn(leader: Served, command: Command) -> None:
+    status, out, _ = await command("members", "--node", f"{DEAD},{leader.address}")
     assert (status, "n1*" in out) == (0, True)
 
 
@@ -379,22 +392,24 @@ def test_the_time_that_is_left_is_rounded_to_one_unit() -> None:
     assert _left((datetime.now(UTC) - timedelta(hours=1)).isoformat()) == "0 s"
 
 
-async def test_a_node_is_revoked_after_a_yes_only(served: Served, command: Command) -> None:
-    status, _, err = await command("revoke", "w4", "--node", served.address)
-    assert (status, "add --yes" in err) == (2, True)
-    status, _, err = await command("revoke", "w4", "--yes", "--node", served.address)
-    assert (status, served.cluster.revoked) == (0, ["w4aa"])
-    assert "w4aa is cut off" in err
+async def test_a_node_is_revoked_after_a_yes_only(leader: Served, command: Command) -> None:
+    status, _, err = await command("revoke", "w4", "--node", leader.address)
+    assert (status, "--yes" in err) == (2, True)
+    status, _, err = await command("revoke", "w4", "--yes", "--node", leader.address)
+    assert (status, "revoke" in leader.admin.calls, "w4aa" in members_of(leader)) == (0, True, False)
+    assert err == transcribed("w4aa")
 
 
 async def test_a_replacement_that_waits_for_a_node_says_for_whom_and_goes_on(
-    served: Served, command: Command
+    leader: Served, command: Command
 ) -> None:
-    assert (await command("cert", "rotate-gossip-keys", "--node", served.address)).status == 0
-    served.cluster.trust = "n3 (away) lacks the new CA"
-    status, _, err = await command("cert", "rotate-ca", "--timeout", "0.1", "--node", served.address)
-    assert (status, "goes on by itself" in err, "n3 (away) lacks" in err) == (1, True, True)
-    assert f"THAIYYAL_NODE={served.address.removeprefix('http://')} thaiyyal-node cert list" in err
-    assert served.cluster.replaced == [("gossip_keys", False), ("ca", False)]
-    status, out, err = await command("cert", "list", "--node", served.address)
-    assert (status, "not told yet" in out, "n3 (away)" in err) == (0, True, True)
+    leader.admin.replace_trust = replace_trust = AsyncMock(return_value="")
+    assert (await command("cert", "rotate-gossip-keys", "--node", leader.address)).status == 0
+    replace_trust.return_value = "n3 (away) lacks the new CA"
+    override_view(leader, trust=replace_trust.return_value)
+    status, _, err = await command("cert", "rotate-ca", "--timeout", "0.1", "--node", leader.address)
+    assert (status, replace_trust.return_value in err, err.splitlines()[-1]) == (1, True, transcribed())
+    assert f"THAIYYAL_NODE={leader.address.removeprefix('http://')} thaiyyal-node cert list" in err
+    assert replace_trust.await_args_list == [call("gossip_keys", finish=False), call("ca", finish=False)]
+    status, out, err = await command("cert", "list", "--node", leader.address)
+    assert (status, out, "n3 (away)" in err) == (0, transcribed(), True)

@@ -9,18 +9,19 @@ from pathlib import Path
 
 import pytest
 
-import node.features.backup.format
 import node.features.backup.recovery
-import node.features.backup.restore  # before any test puts something else in place of what it imports
 from node.errors import Unavailable
 from node.features.backup.recovery import RecoverRefused, Report
-from tests.api_server import Served
+from tests.api_server import FAIL, HOLD, Served
+from tests.embedded_node import embedded_node
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
 
 async def test_a_backup_that_is_not_sound_leaves_no_file_behind(
     served: Served, command: Command, tmp_path: Path
 ) -> None:
+    served.admin.backup_parts = [b"not a backup"]
     target = tmp_path / "copy"
     status, _, err = await command("backup", str(target), "--node", served.address)
     assert status == 5
@@ -33,9 +34,9 @@ async def test_a_backup_that_breaks_off_leaves_the_old_file_as_it_was(
 ) -> None:
     target = tmp_path / "copy"
     target.write_bytes(b"old")
-    served.cluster.backup_parts = [b"head", Unavailable("gone")]
+    served.admin.backup_parts = [b"head", Unavailable("gone")]
     status, _, err = await command("backup", str(target), "--force", "--node", served.address)
-    assert (status, "broke off its answer" in err) == (3, True)
+    assert (status, served.address in err) == (3, True)
     assert target.read_bytes() == b"old"
     assert not (tmp_path / "copy.part").exists()
 
@@ -45,7 +46,7 @@ async def test_a_file_is_replaced_by_force_only(served: Served, command: Command
     target.write_bytes(b"old")
     status, _, err = await command("backup", str(target), "--node", served.address)
     assert (status, "--force" in err) == (2, True)
-    assert served.cluster.calls == []
+    assert served.admin.calls == []
 
 
 async def test_a_directory_that_is_not_there_is_one_line(
@@ -55,35 +56,19 @@ async def test_a_directory_that_is_not_there_is_one_line(
     assert (status, "No such file or directory" in err) == (1, True)
 
 
-async def test_a_sound_backup_appears_whole_and_is_described(
-    served: Served, command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    verified: list[tuple[str, bytes]] = []
-
-    def verify(file: Path) -> node.features.backup.format.Summary:
-        verified.append((file.name, file.read_bytes()))
-        header = node.features.backup.format.Header(
-            created_at=1_800_000_000.0, cluster_time=1.0, applied_index=77, applied_term=2, software="0.1.0",
-            live_format=1, history_format=1,
-        )  # fmt: skip
-        rows = {"live.executions": 3, "history.executions": 40, "live.workflows": 2}
-        return node.features.backup.format.Summary(header=header, rows=rows, size=4008, digest="d" * 64)
-
-    monkeypatch.setattr(node.features.backup.format, "verify_backup", verify)
-    monkeypatch.setattr(node.features.backup.restore, "check_backup", lambda file, keys: verify(file))
+async def test_a_sound_backup_appears_whole_and_is_described(command: Command, tmp_path: Path) -> None:
     target = tmp_path / "copy"
-    status, out, err = await command("backup", str(target), "--node", served.address)
+    with embedded_node(tmp_path / "data") as private:
+        private.request("POST", "/v1/workflows", {"id": "w", "workflow": FAIL})
+        for start in [{"workflow": HOLD}] * 3 + [{"workflow_id": "w", "wait_s": 60}] * 2:
+            private.request("POST", "/v1/executions", start)
+        status, out, err = await command("backup", str(target), "--node", private.address)
     assert status == 0, err
-    whole = b"head" + b"body" * 1000 + b"tail"
-    assert verified == [("copy.part", whole)]
-    assert target.read_bytes() == whole
     assert target.stat().st_mode & 0o777 == 0o600
-    assert (
-        "3.9 KiB, of 2027-01-15 08:00:00 UTC at entry 77: 3 live and 40 ended executions, 2 workflows" in out
-    )
+    assert out.rpartition(": ")[2] == transcribed(3, 2, 1)
     assert f"thaiyyal-node restore {target}" in err
-    _, out, _ = await command("restore", str(target), "--check", "--json")
-    assert json.loads(out)["executions_ended"] == 40
+    status, out, _ = await command("restore", str(target), "--check", "--json")
+    assert (status, json.loads(out)["executions_ended"]) == (0, 2)
 
 
 async def test_restore_refuses_what_is_no_backup_and_writes_nothing(command: Command, tmp_path: Path) -> None:
@@ -122,8 +107,8 @@ async def test_recover_shows_what_may_be_lost_and_goes_on_after_the_typed_word_o
     for word in ("y", "", "RECOVER"):
         monkeypatch.setattr(sys, "stdin", StringIO(f"{word}\n"))
         status, out, err = await command(*arguments)
-        assert (status, "nothing was changed" in err) == (1, True)
-        assert "may be lost: what the voters n2, n3 acknowledged" in out
+        assert (status, err) == (1, transcribed())
+        assert out == transcribed("n2", "n3")
     assert recovered == []
     monkeypatch.setattr(sys, "stdin", StringIO("recover\n"))
     status, _, err = await command(*arguments)
@@ -136,7 +121,7 @@ async def test_recover_without_a_terminal_needs_yes(
 ) -> None:
     monkeypatch.setattr("os.isatty", lambda descriptor: False)
     status, _, err = await command("recover", "--single", "--data-dir", str(tmp_path))
-    assert (status, "add --yes" in err, recovered) == (2, True, [])
+    assert (status, "--yes" in err, recovered) == (2, True, [])
     assert (await command("recover", "--single", "--data-dir", str(tmp_path), "--yes")).status == 0
     assert recovered == [tmp_path]
     assert (await command("recover", "--data-dir", str(tmp_path), "--yes")).status == 2

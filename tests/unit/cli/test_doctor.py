@@ -16,8 +16,13 @@ from cli.health import Facts, examine
 from cli.probes import closed_ports, data_directory, sync_s
 from node.coordinator.leader.standing import WaitingReason
 from node.errors import Unavailable
-from tests.api_cluster import MemoryCluster
-from tests.api_server import Served, serve
+from tests.api_cluster import leader as leader
+from tests.api_cluster import override_member, override_view, serve_member
+from tests.api_cluster import rig as rig
+from tests.api_server import DEAD, Served, serve
+from tests.cluster_rig import Rig
+from tests.embedded_node import Tenant
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
@@ -93,108 +98,108 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
 
 
 @pytest.mark.parametrize(
-    ("facts", "check", "verdict", "words"),
+    ("facts", "check", "verdict", "values"),
     [
-        (replace(WELL, ports={"API port a": "", "API port b": "no answer"}), "ports", "warn", "b: no answer"),
-        (replace(WELL, sync_s=0.05), "disk speed", "warn", "50.0 ms"),
+        (replace(WELL, ports={"API port a": "", "API port b": "no answer"}), "ports", "warn", []),
+        (replace(WELL, sync_s=0.05), "disk speed", "warn", ["50.0"]),
         (
             replace(WELL, calendars=[closed_until("2026-03-02")]),
             "closed days",
             "warn",
-            "office: known until 2026",
+            ["2026"],
         ),
         (
             replace(WELL, urgent=[URGENT]),
             "agreements",
             "warn",
-            f"rq-17 (registerWorkflow, workflow payout) by jwt:art: INC-812; due by {moment_text(URGENT.until)}",
+            ["rq-17", "jwt:art", "INC-812", moment_text(URGENT.until)],
         ),
         (
             replace(WELL, calendars=[closed_until("2025-12-31")]),
             "closed days",
             "warn",
-            "(schedules: nightly)",
+            ["(schedules: nightly)"],
         ),
-        (replace(WELL, status={**STATUS, "ready": False, "reason": "reading"}), "node", "warn", "reading"),
+        (replace(WELL, status={**STATUS, "ready": False, "reason": "reading"}), "node", "warn", []),
         (
             replace(WELL, cluster=None, cluster_error="no leader for 10 s"),
             "cluster",
             "fail",
-            "no leader for 10 s",
+            ["10"],
         ),
-        (replace(WELL, cluster=replace(CLUSTER, leader_id=None)), "leader", "fail", "nobody leads"),
+        (replace(WELL, cluster=replace(CLUSTER, leader_id=None)), "leader", "fail", []),
         (
             replace(WELL, now=datetime(2026, 1, 29, tzinfo=UTC)),
             "certificates",
             "warn",
-            "that of n1, on 2026-01-31",
+            ["n1", "2026-01-31"],
         ),
         (
             replace(WELL, cluster=replace(CLUSTER, trust="n3 (away) lacks the new CA")),
             "keys",
             "warn",
-            "n3 (away)",
+            ["n3 (away)"],
         ),
         (
             replace(WELL, cluster=replace(CLUSTER, losses_survived=-1, voters_live=1)),
             "losses survived",
             "fail",
-            "no majority: 1 of 3",
+            ["1", "3"],
         ),
         (
             replace(WELL, cluster=replace(CLUSTER, losses_survived=0)),
             "losses survived",
             "warn",
-            "the loss of any voter stops the cluster: 3 of 3 voters live",
+            ["3"],
         ),
         (
             replace(WELL, cluster=replace(CLUSTER, losses_survived=1, voters=5, voters_live=4)),
             "losses survived",
             "warn",
-            "1 voter may be lost, but only 4 of 5 voters live, and 3 are wanted",
+            ["1", "4", "5", "3"],
         ),
         (
             replace(WELL, cluster=replace(CLUSTER, executions_without_next_step=2)),
             "stuck executions",
             "fail",
-            "2 of 4 executions",
+            ["2", "4"],
         ),
         (
             replace(WELL, status={**STATUS, "engine": {"attempts_rescued_total": 3}}),
             "rescued attempts",
             "warn",
-            "3 attempts",
+            ["3"],
         ),
         (
             replace(WELL, status={**STATUS, "leader": {"engine": {"attempts_rescued_total": 4}}}),
             "rescued attempts",
             "warn",
-            "4 attempts",
+            ["4"],
         ),
         (
             replace(WELL, members=(*MEMBERS[:2], member("n3", status="down", detail="no gossip for 9 s"))),
             "nodes",
             "warn",
-            "n3 at n3:7411 is down (no gossip for 9 s)",
+            ["n3", "n3:7411", "9"],
         ),
-        (replace(WELL, members=(*MEMBERS[:2], member("n3", status="deaf"))), "nodes", "warn", "is deaf"),
+        (replace(WELL, members=(*MEMBERS[:2], member("n3", status="deaf"))), "nodes", "warn", []),
         (
             replace(WELL, members=(*MEMBERS[:2], member("n3", version="0.2.0"))),
             "versions",
             "warn",
-            "0.1.0, 0.2.0",
+            ["0.1.0, 0.2.0"],
         ),
         (
             replace(WELL, members=(*MEMBERS[:2], member("n3", lag_entries=10_001))),
             "replication",
             "warn",
-            "n3 is 10001 entries behind",
+            ["n3", "10001"],
         ),
         (
             replace(WELL, clocks={"n1": 50.0, "n2": 47.9, "n3": 50.1}),
             "clocks",
             "warn",
-            "n2 is 2.1 s behind the voters' median",
+            ["n2", "2.1"],
         ),
         (
             replace(
@@ -202,12 +207,12 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
             ),
             "clocks",
             "warn",
-            "n3 is 3600.0 s ahead of the voters' median",
+            ["n3", "3600.0"],
         ),
-        (replace(WELL, disk=(GIB, 99 * GIB)), "disk", "warn", "1.0 of 99 GiB"),
-        (replace(WELL, disk=(4 * GIB, 99 * GIB)), "disk", "warn", "4.0 of 99 GiB"),
-        (replace(WELL, disk=(GIB // 5, 99 * GIB)), "disk", "fail", "0.2 of 99 GiB"),
-        (replace(WELL, status={**STATUS, "raft": {"storage_full": True}}), "disk", "fail", "full"),
+        (replace(WELL, disk=(GIB, 99 * GIB)), "disk", "warn", ["1.0", "99"]),
+        (replace(WELL, disk=(4 * GIB, 99 * GIB)), "disk", "warn", ["4.0", "99"]),
+        (replace(WELL, disk=(GIB // 5, 99 * GIB)), "disk", "fail", ["0.2", "99"]),
+        (replace(WELL, status={**STATUS, "raft": {"storage_full": True}}), "disk", "fail", []),
         (
             replace(
                 WELL,
@@ -231,15 +236,15 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
             ),
             "queues",
             "warn",
-            "nobody can take 7 tasks of queue gpu with zone=b; 1 tasks of queue default that ask for 2 processors",
+            ["7", "zone=b", "1", "2"],
         ),
     ],
 )
 def test_each_illness_is_found_and_says_what_to_do(
-    facts: Facts, check: str, verdict: str, words: str
+    facts: Facts, check: str, verdict: str, values: list[str]
 ) -> None:
     finding = found(facts, check)
-    assert (finding.verdict, words in finding.text) == (verdict, True), finding
+    assert (finding.verdict, finding.text) == (verdict, transcribed(*values)), finding
     assert finding.what_to_do
 
 
@@ -292,10 +297,10 @@ def test_versions_are_named_from_the_oldest_to_the_newest() -> None:
 
 
 def test_without_a_leader_doctor_tells_what_the_node_sees() -> None:
-    assert found(ALONE, "leader").text == "nobody leads; n1 sees 1 of 3 voters"
+    assert found(ALONE, "leader").text == transcribed("n1", "1", "3")
     nodes = found(ALONE, "nodes")
     assert nodes.verdict == "warn"
-    assert nodes.text == "n2 at n2:7411 is down; n3 at n3:7411 is not known (as n1 sees it)"
+    assert nodes.text == transcribed("n2", "n2:7411", "n3", "n3:7411", "n1")
 
 
 def test_one_node_is_told_in_sentences() -> None:
@@ -305,11 +310,9 @@ def test_one_node_is_told_in_sentences() -> None:
         members=MEMBERS[:1],
         clocks={"n1": 0.0},
     )
-    assert found(one, "losses survived").text == (
-        "the loss of any voter stops the cluster: 1 of 1 voters live, and 3 are wanted"
-    )
-    assert found(one, "clocks").text == "there is only one clock"
-    assert found(one, "nodes").text == "1 node, and it is up"
+    assert found(one, "losses survived").text == (transcribed("1", "3"))
+    assert found(one, "clocks").text == transcribed()
+    assert found(one, "nodes").text == transcribed("1")
 
 
 def test_a_slow_python_and_steps_without_walls_are_told_and_are_no_illness() -> None:
@@ -317,14 +320,11 @@ def test_a_slow_python_and_steps_without_walls_are_told_and_are_no_illness() -> 
     facts = replace(WELL, statuses={"n1": TOLD, "n2": slow, "n3": {"version": "0.1.0"}})
     python, steps = found(facts, "python"), found(facts, "python steps")
     assert (python.verdict, steps.verdict) == ("unknown", "unknown")
-    slower = (
-        "built without optimisation: the node is about 1.3 times as fast on Debian's or in the single file"
-    )
-    assert python.text == f"3.11.7 on n2, {slower}"
-    assert found(replace(WELL, statuses={"n1": slow}), "python").text == f"3.11.7, {slower}"
-    assert "single file" in python.what_to_do
+    assert python.text == transcribed("3.11.7", "n2")
+    assert found(replace(WELL, statuses={"n1": slow}), "python").text == transcribed("3.11.7")
+    assert python.what_to_do == transcribed()
     assert "--enable-optimizations" in python.what_to_do
-    assert steps.text == "they reach every address that their machine does: n2 (mysteps, more)"
+    assert steps.text == transcribed("n2")
     assert "firewall" in steps.what_to_do
 
 
@@ -333,7 +333,7 @@ def test_the_python_of_the_single_file_is_named_as_that() -> None:
     python = found(replace(WELL, statuses={"n1": TOLD, "n2": own}), "python")
     assert (python.verdict, python.text) == (
         "ok",
-        "3.12.8, 3.13.16 of the single file, built with optimisation",
+        transcribed("3.12.8", "3.13.16"),
     )
 
 
@@ -355,8 +355,8 @@ def test_a_tenant_without_connect_rules_and_nodes_without_walls_are_only_noted()
     facts = replace(LOADING, reach=OPEN)
     steps, walls = found(facts, "python steps"), found(facts, "walls")
     assert (steps.verdict, walls.verdict) == ("unknown", "unknown")
-    assert steps.text.startswith("tenant shop has no `connect` rule, so they reach every address")
-    assert walls.text == "on no node; not on n1: bwrap is not installed"
+    assert steps.text == transcribed()
+    assert walls.text == transcribed("n1")
     assert "walls" not in {each.check for each in examine(replace(WELL, reach=OPEN))}
 
 
@@ -364,12 +364,12 @@ def test_a_tenant_behind_walls_needs_a_node_that_has_them_if_it_has_python_steps
     reach = OPEN | {"behind_walls": True, "tenants_behind_walls": ["shop"]}
     walls = found(replace(LOADING, reach=reach), "walls")
     assert walls.verdict == "fail"
-    assert walls.text.startswith("Python steps of tenant shop have no node")
+    assert walls.text == transcribed()
     assert found(replace(LOADING, reach=reach, statuses={"n1": TOLD}), "walls").verdict == "unknown"
     members = (*LOADING.members, member("n2", has_walls=True))
-    mended = replace(LOADING, reach=reach | {"nodes_with_walls": 1}, members=members)
-    assert found(mended, "walls") == Finding("walls", "ok", "on n2; not on n1: bwrap is not installed")
-    assert found(mended, "python steps").verdict == "ok"
+    fixed = replace(LOADING, reach=reach | {"nodes_with_walls": 1}, members=members)
+    assert (found(fixed, "walls").verdict, found(fixed, "walls").text) == ("ok", transcribed("n2", "n1"))
+    assert found(fixed, "python steps").verdict == "ok"
 
 
 def test_a_wrong_clock_that_is_asked_from_here_is_not_taken_for_the_median() -> None:
@@ -380,34 +380,36 @@ def test_a_wrong_clock_that_is_asked_from_here_is_not_taken_for_the_median() -> 
         member("w1", vote="none"),
     )
     clocks = found(replace(WELL, members=told, clocks={"n1": 3600.0, "w1": 0.0}), "clocks")
-    assert clocks.text == "n1 is 3600.0 s ahead of the voters' median"
+    assert clocks.text == transcribed("n1", "3600.0")
 
 
-async def two_nodes(cluster: MemoryCluster, addresses: list[str]) -> None:
-    cluster.nodes = {name: node for name, node in cluster.nodes.items() if name in ("n1", "n2", "n3")}
-    for name, address in zip(("n1", "n2"), addresses, strict=True):
-        cluster.change(name, api_address=address.removeprefix("http://"))
-    cluster.change("n3", api_address="")
+def set_api_addresses(served: Served, *urls: str) -> None:
+    """Give the members addresses on loopback, because `doctor` connects to them."""
+    for name, url in zip(("n1", "n2", "n3", "w4aa"), urls, strict=True):
+        override_member(
+            served, name, address=DEAD, clock_ahead_s=None, api_address=url.removeprefix("http://")
+        )
 
 
-async def test_doctor_asks_every_nodes_clock_and_is_content(tmp_path: Path, command: Command) -> None:
-    cluster = MemoryCluster()
+async def test_doctor_asks_every_nodes_clock_and_is_content(
+    tenant: Tenant, rig: Rig, command: Command
+) -> None:
     async with (
-        serve(tmp_path, cluster=cluster) as first,
-        serve(tmp_path, cluster=cluster, node_id="n2", modules=["mysteps"]) as second,
+        serve_member(tenant, rig, "n1") as first,
+        serve_member(tenant, rig, "n2", modules=["mysteps"]) as second,
     ):
-        await two_nodes(cluster, [first.address, second.address])
+        set_api_addresses(first, first.address, second.address, "", "")
         status, out, _ = await command("doctor", "--node", first.address)
-        assert "python steps: What http steps are refused" in out
-        assert status == 0
-        assert "2 nodes within" in out
-        assert "not asked: n3" in out
-        assert "the cluster is well" in out
-        cluster.change("n3", status="down")
+        assert (status, "mysteps" in out) == (0, True)
+        report = json.loads((await command("doctor", "--json", "--node", first.address)).out)
+        findings = {each["check"]: each for each in report["findings"]}
+        assert (report["well"], findings["clocks"]["text"]) == (True, transcribed(2, "n3"))
+        assert findings["python steps"]["what_to_do"] in " ".join(out.split())
+        override_member(first, "n3", status="down")
         status, out, _ = await command("doctor", "--node", first.address)
         assert (status, "thaiyyal-node remove" in out) == (0, True)
         assert (await command("doctor", "--strict", "--node", first.address)).status == 1
-        cluster.without_next_step = 1
+        override_view(first, executions_without_next_step=1)
         status, out, _ = await command("doctor", "--json", "--node", first.address)
         answer = json.loads(out)
         assert (status, answer["well"]) == (1, False)
@@ -417,16 +419,16 @@ async def test_doctor_asks_every_nodes_clock_and_is_content(tmp_path: Path, comm
 
 
 async def test_an_api_that_is_another_nodes_is_not_taken_for_the_clock_of_this_one(
-    served: Served, command: Command
+    leader: Served, command: Command
 ) -> None:
-    for name in served.cluster.nodes:
-        served.cluster.change(name, api_address=served.address.removeprefix("http://"))
-    _, out, _ = await command("doctor", "--node", served.address)
-    assert "1 of 4 nodes could be asked from here; not asked: n2, n3, w4aa" in out
+    set_api_addresses(leader, *[leader.address] * 4)
+    _, out, _ = await command("doctor", "--json", "--node", leader.address)
+    [clocks] = [each for each in json.loads(out)["findings"] if each["check"] == "clocks"]
+    assert clocks["text"] == transcribed("n2, n3, w4aa")
 
 
 async def test_without_a_leader_doctor_fails_and_says_how_to_go_on(served: Served, command: Command) -> None:
-    served.cluster.fail_with = Unavailable("the cluster has had no leader for 10 s")
+    served.admin.fail_with = Unavailable("the cluster has had no leader for 10 s")
     status, out, _ = await command("doctor", "--node", served.address)
     assert status == 1
     assert "recover --single" in out
@@ -450,13 +452,13 @@ def test_a_data_directory_is_known_by_its_id_wherever_the_node_listens(tmp_path:
     assert data_directory({}) is None
 
 
-async def test_ports_are_tried_and_the_disk_is_measured(tmp_path: Path) -> None:
-    async with serve(tmp_path) as served:
+async def test_ports_are_tried_and_the_disk_is_measured(tenant: Tenant, tmp_path: Path) -> None:
+    async with serve(tenant) as served:
         address = served.address.removeprefix("http://")
-        here = member("n1", address="127.0.0.1:1", api_address=address)
+        here = member("n1", address=DEAD, api_address=address)
         ports = await closed_ports([here, member("n2", status="down")])
     assert ports[f"API port {address} of n1"] == ""
-    assert ports["cluster port 127.0.0.1:1 of n1"]
+    assert ports[f"cluster port {DEAD} of n1"]
     assert len(ports) == 2
     took = sync_s(tmp_path)
     assert took is not None

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import io
 import json
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.api_server import Served
+from node.api.questions import Signal
+from node.features.steering.questions import Operate
+from tests.api_server import DEAD, Served
+from tests.dead_letters import shop
+from tests.features.steering.test_signals import started, then_signal
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from workflow.codec import decode
 
@@ -21,6 +27,13 @@ nodes:
   - {id: a, type: number, data: {value: 5}}
 """
 CSV = "name,amount\nÄnne,3\n"
+
+
+@pytest.fixture
+def command(command: Command, monkeypatch: pytest.MonkeyPatch) -> Command:
+    """Prevent commands without `--node` from reaching a developer's node on the default port."""
+    monkeypatch.setenv("THAIYYAL_NODE", DEAD)
+    return command
 
 
 @pytest.fixture
@@ -41,8 +54,8 @@ async def test_a_workflow_in_yaml_is_run_registered_and_validated(
     status, out, _ = await command("run", workflow, *node)
     assert (status, "result    5" in out) == (0, True)
     assert json.loads(served.engine.requests[-1].workflow or b"")["nodes"][0]["data"] == {"value": 5}
-    assert (await command("workflows", "register", workflow, *node)).out == "w version 1\n"
-    assert (await command("validate", workflow)).out == "w.yaml: valid, 1 step\n"
+    assert (await command("workflows", "register", workflow, *node)).out == transcribed("1")
+    assert (await command("validate", workflow)).out == transcribed("w.yaml", "1")
     assert "result    5" in (await command("run", workflow, "--local")).out
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(YAML.encode())))
     assert (await command("run", "-", *node)).status == 0
@@ -53,7 +66,7 @@ async def test_a_workflow_without_a_name_for_its_id_is_registered_under_its_own_
 ) -> None:
     node = ("--node", served.address)
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(YAML.encode())))
-    assert (await command("workflows", "register", "-", *node)).out == "w version 1\n"
+    assert (await command("workflows", "register", "-", *node)).out == transcribed("1")
     assert (await command("workflows", "list", *node)).out.split("\t")[-1] == "\n"  # no name
     Path("請求書.json").write_text('{"nodes": []}')
     status, _, err = await command("workflows", "register", "請求書.json", *node)
@@ -68,7 +81,7 @@ async def test_a_problem_of_a_workflow_in_yaml_has_its_line_there(command: Comma
     assert status == 1
     assert "w.yaml:8:11: nodes[1].type: " in out
     assert "w.yaml:10:29: edges[0].target: " in out
-    assert "w.yaml:9:17: warning: nodes[1].data.zip: 01067 is read as the number 1067" in out
+    assert re.search(r"w.yaml:9:17: warning: nodes\[1\].data.zip: .*\b1067", out)
 
 
 async def test_yaml_that_cannot_be_read_is_one_line_with_its_place(command: Command, workflow: str) -> None:
@@ -76,7 +89,7 @@ async def test_yaml_that_cannot_be_read_is_one_line_with_its_place(command: Comm
     status, _, err = await command("run", workflow)
     assert (status, err.splitlines()) == (
         1,
-        ["Error: w.yaml:2:1: a tab: lines are indented by spaces in YAML"],
+        [transcribed("w.yaml:2:1")],
     )
 
 
@@ -111,7 +124,7 @@ async def test_a_file_in_windows_1252_is_read_with_a_warning(
     Path("sales.csv").write_bytes(CSV.replace("\n", "\r\n").encode("cp1252"))
     status, _, err = await command("run", workflow, "-i", "csv=@sales.csv", "--node", served.address)
     assert (status, inputs_of(served)) == (0, {"csv": CSV})
-    assert "sales.csv: warning: it is not UTF-8, so it was read as Windows-1252" in err
+    assert err == transcribed("sales.csv", "UTF-8", "Windows-1252")
 
 
 async def test_an_input_comes_from_standard_input(
@@ -128,29 +141,29 @@ async def test_standard_input_is_one_thing_only(
     for arguments in (["run", workflow, "-i", "a=@-", "-i", "b=@-"], ["run", "-", "-i", "a=@-"]):
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(CSV.encode())))
         status, _, err = await command(*arguments)
-        assert (status, "standard input can be one thing only" in err) == (2, True)
+        assert (status, err) == (2, transcribed())
 
 
 @pytest.mark.parametrize(
-    ("argument", "content", "words"),
+    ("argument", "content", "values"),
     [
-        ("x=@missing.csv", None, "missing.csv: No such file"),
-        ("x=@", None, "@ names no file"),
-        ("x=@f.csv", b"\xc4nne\0", "f.csv: line 1 is not UTF-8 text (byte 0xc4): save the file as UTF-8"),
-        ("x=@f.csv", b"\xc4\x81\xff", "f.csv: line 1 is not UTF-8 text (byte 0xff): save the file as UTF-8"),
-        ("x=@f.json", b'{"a": }', "f.json:1:7: not JSON"),
-        ("x=@f.csv", b"x" * (10 * 1024 * 1024 + 1), "f.csv: larger than 10485760 bytes"),
-        ("@f.json", b"[1]", "f.json:1:1: inputs are a JSON object, this is an array"),
+        ("x=@missing.csv", None, ['missing.csv']),
+        ("x=@", None, []),
+        ("x=@f.csv", b"\xc4nne\0", ['f.csv', '1', 'UTF-8', '0xc4']),
+        ("x=@f.csv", b"\xc4\x81\xff", ['f.csv', '1', 'UTF-8', '0xff']),
+        ("x=@f.json", b'{"a": }', ['f.json:1:7']),
+        ("x=@f.csv", b"x" * (10 * 1024 * 1024 + 1), ['f.csv', '10485760']),
+        ("@f.json", b"[1]", ['f.json:1:1']),
     ],
 )  # fmt: skip
 async def test_a_file_that_cannot_be_an_input_is_named_with_the_reason(
-    command: Command, workflow: str, argument: str, content: bytes | None, words: str
+    command: Command, workflow: str, argument: str, content: bytes | None, values: list[str]
 ) -> None:
     if content is not None:
         Path(argument.partition("@")[2]).write_bytes(content)
     status, _, err = await command("run", workflow, "-i", argument)
     assert status in (1, 2)
-    assert words in err
+    assert err == transcribed(*values)
 
 
 async def test_what_a_registered_workflow_takes_as_a_text_stays_one(
@@ -167,20 +180,22 @@ async def test_values_of_signals_skips_and_forks_come_from_files_too(
     served: Served, command: Command, workflow: str
 ) -> None:
     node = ("--node", served.address)
-    Path("hold.json").write_text('{"nodes": [{"id": "a", "type": "hold", "data": {}}]}')
     Path("order.json").write_text('{"n": 1}')
     Path("sales.csv").write_text(CSV)
-    await command("run", "hold.json", "--no-wait", *node)
-    execution_id = next(iter(served.engine.executions))
+    execution_id = await started(
+        served, then_signal(shop(type="wait_signal", data={"name": "paid"}, policy={}), "go")
+    )
     for payload in ("@order.json", "@sales.csv", '{"n": 2}'):
         assert (await command("signal", execution_id, "go", "--payload", payload, *node)).status == 0
-    assert [decode(payload) for _, _, payload, _ in served.engine.signals] == [{"n": 1.0}, CSV, {"n": 2.0}]
+    assert [decode(each.payload) for each in served.engine.received(Signal)] == [{"n": 1.0}, CSV, {"n": 2.0}]
     assert (await command("signal", execution_id, "go", "--payload", "no json", *node)).status == 2
-    await command("skip", execution_id, "a", "--value", "@order.json", *node)
-    await command("fork", execution_id, "a", "--inputs", "@order.json", "--result", "b=@sales.csv", *node)
-    skip, fork = [operation for _, operation, _ in served.engine.operations]
+    assert (await command("skip", execution_id, "pay", "--value", "@order.json", *node)).status == 0
+    await command(
+        "fork", execution_id, "pay", "--inputs", "@order.json", "--result", "order=@sales.csv", *node
+    )
+    skip, fork = [each.operation for each in served.engine.received(Operate)]
     assert decode(skip.value) == decode(fork.inputs) == {"n": 1.0}
-    assert decode(fork.results["b"]) == CSV
+    assert decode(fork.results["order"]) == CSV
 
 
 @pytest.mark.parametrize("text", ["@sales.csv", "NaN", "12e4567", pytest.param("[" * 20_000, id="deep")])
@@ -200,4 +215,4 @@ async def test_a_number_that_json_cannot_have_is_one_line(command: Command, work
     status, _, err = await command("run", "big.json")
     assert (status, "beyond 1.8e308" in err) == (1, True)
     status, _, err = await command("signal", "e", "go", "--payload", "1e999")
-    assert (status, "is not JSON: 1e999" in err) == (2, True)
+    assert (status, err) == (2, transcribed("1e999"))

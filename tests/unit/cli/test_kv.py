@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
+import re
 
 from tests.api_server import Served
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
 
 async def test_values_are_set_shown_listed_and_deleted(served: Served, command: Command) -> None:
     status, _, err = await command("kv", "set", "flags/a", '{"new": true}', "--node", served.address)
-    assert (status, err.strip()) == (0, "flags/a has revision 1")
+    revision = served.tenant.request("GET", "/v1/kv/flags%2Fa")["revision"]
+    assert (status, err.replace(str(revision), "REVISION")) == (0, transcribed("flags/a", "REVISION"))
     await command("kv", "set", "flags/b", "no json", "--node", served.address)
     _, out, _ = await command("kv", "get", "flags/a", "--node", served.address)
     assert json.loads(out) == {"new": True}
@@ -22,10 +25,10 @@ async def test_values_are_set_shown_listed_and_deleted(served: Served, command: 
     _, _, err = await command("kv", "list", "--limit", "1", "--node", served.address, "--", "-")
     assert f"kv list --limit 1 --node {served.address} --cursor -a -- -\n" in err
     status, _, err = await command(
-        "kv", "set", "flags/a", "1", "--if-revision", "7", "--node", served.address
+        "kv", "set", "flags/a", "1", "--if-revision", str(revision + 1), "--node", served.address
     )
     assert status != 0
-    assert "has revision 1" in err
+    assert {str(revision), "conflict"} <= set(re.findall(r"\w+", err))
     assert (await command("kv", "delete", "flags/a", "--node", served.address))[0] == 0
     status, _, err = await command("kv", "get", "flags/a", "--node", served.address)
     assert status != 0

@@ -19,10 +19,10 @@ import yaml
 
 from cli.commands.config import reference
 from cli.settings import variable_of
+from node.features.api import routes
 from tests.pods import image
 from tests.unit.deploy.queries import DEPLOY
 from tests.unit.deploy.test_regions import SITES, built
-from tests.unit.docs.permissions import routes
 
 API, CLUSTER = 7410, 7411
 NAMESPACE: Final = "thaiyyal"
@@ -220,8 +220,8 @@ def test_the_overlay_for_walls_changes_only_what_they_need() -> None:
     assert pod["containers"][0]["securityContext"] == kept | {"procMount": "Unmasked"}
 
 
-async def test_pods_name_settings_ports_and_routes_that_exist() -> None:
-    paths = {route.path for route in await routes()}
+def test_pods_name_settings_ports_and_routes_that_exist() -> None:
+    paths = {route.path for route in routes()}
     for container in containers():
         names = {entry["name"] for entry in container["env"] if entry["name"].startswith("THAIYYAL_")}
         assert names <= SETTINGS

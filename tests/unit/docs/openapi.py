@@ -1,13 +1,13 @@
-"""The HTTP API route by route, made from the OpenAPI document of a real server, for the documentation site."""
+"""The HTTP API route by route, made from the OpenAPI document, for the documentation site."""
 
 from __future__ import annotations
 
-import tempfile
+import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
-from tests.api_server import serve
+from node.api.openapi.document import document as describe
+from node.features.api import routes, schemas, tags
 
 _HEAD: Final = """\
 # HTTP API, route by route
@@ -19,12 +19,9 @@ safely: [HTTP API](api.md). Who may call what: [permissions](features/access.md#
 Json = dict[str, Any]
 
 
-async def document() -> str:
-    """The page, as Markdown."""
-    with tempfile.TemporaryDirectory() as folder:
-        async with serve(Path(folder)) as served, served.http.get("/v1/openapi.json") as answer:
-            whole: Json = await answer.json()
-    return page(whole)
+def document() -> str:
+    """Return the page as Markdown."""
+    return page(json.loads(json.dumps(describe(routes(), schemas(), tags(), version=""))))
 
 
 def page(whole: Json) -> str:

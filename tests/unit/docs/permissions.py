@@ -2,28 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
-import tempfile
 from pathlib import Path
 from typing import Final
 
 from node.api.router import Route
+from node.features.api import routes
 from node.rights.permissions import ROLES, RULES
-from tests.api_server import serve
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "features" / "access.md"
 _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permissions -->)", re.DOTALL)
 
 
-async def routes() -> tuple[Route, ...]:
-    """Those of a real server."""
-    with tempfile.TemporaryDirectory() as folder:
-        async with serve(Path(folder)) as served:
-            return served.api.router.routes
-
-
-def renewed(text: str, table: tuple[Route, ...]) -> str:
+def renewed(text: str, table: list[Route]) -> str:
     """The document with the table as it is today."""
     lines = [
         f"| permission | {' | '.join(ROLES)} | what it is for | routes |",
@@ -42,4 +33,4 @@ def renewed(text: str, table: tuple[Route, ...]) -> str:
 
 
 if __name__ == "__main__":
-    DOCUMENT.write_text(renewed(DOCUMENT.read_text(), asyncio.run(routes())))
+    DOCUMENT.write_text(renewed(DOCUMENT.read_text(), routes()))

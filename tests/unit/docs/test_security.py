@@ -10,9 +10,10 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
+from node.features.api import routes
 from node.rights.rules import read
 from node.rights.steps import StepJudge, StepName
-from tests.unit.docs.permissions import DOCUMENT, renewed, routes
+from tests.unit.docs.permissions import DOCUMENT, renewed
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
 VERDICTS: Final = ("kept", "not ours", "**open**")
@@ -40,10 +41,10 @@ OF_DOCUMENTATION: Final = re.compile(r"(?:2|5|6|7|8|11|13|14|15|16)\.1\.\d+")
 """The sections that ask for documentation."""
 
 
-async def test_the_table_of_permissions_is_current() -> None:
+def test_the_table_of_permissions_is_current() -> None:
     text = DOCUMENT.read_text()
     assert "| `executions:read` |" in text
-    assert renewed(text, await routes()) == text, "run: python -m tests.unit.docs.permissions"
+    assert renewed(text, routes()) == text, "run: python -m tests.unit.docs.permissions"
 
 
 def rows(page: str, columns: int) -> list[list[str]]:

@@ -43,7 +43,7 @@ from node.values.references import (
 )
 from node.values.sealed import extension
 from node.worker.messages import LostCode, TaskFrame, TaskKey, TaskOutcome
-from tests.api_letters import letter
+from tests.formats import sample
 from tests.forward_rig import Wires
 from tests.payload_rig import value
 from tests.unit.coordinator.plans import chain, done
@@ -577,7 +577,7 @@ async def test_what_a_question_is_answered_is_filled_in(
     given = {"s0": reference.encoded(), "s1": codec.encode(1)}
 
     async def ask(engine: ClusterEngine, question: Any, *, stale: bool = False) -> LetterView:
-        return replace(letter(1), inputs=given, item=None)
+        return replace(sample(LetterView), inputs=given, item=None)
 
     async def read(parts: Any, name: bytes, tenant: str) -> AsyncIterator[bytes]:
         yield BIG
