@@ -86,7 +86,9 @@ def _contains(message: str, value: str) -> bool:
     return re.search(before + re.escape(value) + after, message) is not None
 
 
-class _Matcher:
+class Transcribed:
+    """A matcher that records the message that it is compared with. Create one with `transcribed`."""
+
     __name__ = "message"  # pytest uses this name in the id of a parametrized test.
 
     def __init__(self, values: Sequence[object]) -> None:
@@ -106,9 +108,9 @@ class _Matcher:
         return f"transcribed({', '.join(map(repr, self._values))})"
 
 
-def transcribed(*values: object) -> _Matcher:
+def transcribed(*values: object) -> Transcribed:
     """Return a matcher for a message that contains the values and is worded as in the transcript."""
-    return _Matcher(values)
+    return Transcribed(values)
 
 
 def note_command(arguments: Sequence[object], *outputs: str) -> None:
