@@ -22,10 +22,15 @@ other message goes to a file that is named after the test module.
 
 `normalize` replaces ids, times, durations, ports, temporary paths and the version by placeholders. If such a
 value matters, pass it to `transcribed`, which looks at the original text. Replace any other volatile value
-before you compare, such as a host name, a user name or an error text of Python itself.
+before you compare, such as a host name, a user name or an error text of Python itself. If the
+text depends on timing or chance, such as the name of an elected leader, assert a stable part of it instead.
 
 The comparison is true for any non-empty message that contains the values, because the wording is checked only
-at the end. Therefore, do not use it to search a list or to wait for a condition.
+at the end. Therefore, do not use it to search a list or to wait for a condition. Sections are stored by test
+id, so do not use it in a test whose cases depend on a seed or on `THAIYYAL_SOAK` either.
+
+Messages that must equal those of the original engine stay quoted in the tests, so that an update cannot change
+them.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ import node.features
 from node.process.failures import PeerFailed
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
+from tests.transcripts import transcribed
 
 PART = """
 import asyncio
@@ -81,7 +82,7 @@ async def test_a_part_of_a_feature_that_ends_ends_the_node_by_the_name_of_the_fe
 ) -> None:
     heard = add_part(PART.replace("await asyncio.Event().wait()", "raise ValueError('ours')"))
     node = peer(tmp_path)
-    with pytest.raises(PeerFailed, match=r"its notes has failed \(ValueError: ours\)"):
+    with pytest.raises(PeerFailed, check=transcribed("notes", "ValueError", "ours")):
         await _until_it_ends(node)
     await node.stop()
     assert heard[-1] == "closed"

@@ -21,6 +21,7 @@ from node.features.schedules.definition import definition_of
 from node.worker.user_steps import load_step_types
 from tests.importing.airflow_files import ROOT, asked_of_airflow, examples, import_of, own, recorded
 from tests.importing.running import Ran, run
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal import step_types
 from workflow.importing.airflow.rules import rule_of
 from workflow.importing.airflow.source import Source
@@ -301,22 +302,25 @@ def test_a_file_saved_on_windows_gives_the_same(encoding: str) -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("with DAG(", "line 10"),
-        ("x = 1", "no DAG is found"),
-        ('with DAG("a"):\n  a = Empty(task_id="a")\n  a >> Empty(task_id="b") >> a', "make a circle"),
-        ("def f(): f()\nf()", "call each other"),
-        ("for a in range(9999):\n  for b in range(9999): pass", "1,000,000 steps"),
-        ('with DAG("a"):\n  for a in range(9999):\n    for b in "ab": Empty(task_id=b)', "10,000 tasks"),
-        ("a = [1]\nfor n in range(99): a = [*a, *a]", "1,000,000 steps"),
+        ("with DAG(", transcribed("line 10")),
+        ("x = 1", transcribed()),
+        ('with DAG("a"):\n  a = Empty(task_id="a")\n  a >> Empty(task_id="b") >> a', transcribed()),
+        ("def f(): f()\nf()", transcribed()),
+        ("for a in range(9999):\n  for b in range(9999): pass", transcribed("1,000,000")),
+        (
+            'with DAG("a"):\n  for a in range(9999):\n    for b in "ab": Empty(task_id=b)',
+            transcribed("10,000"),
+        ),
+        ("a = [1]\nfor n in range(99): a = [*a, *a]", transcribed("1,000,000")),
         (
             "a = 'x' * 10**12, f'{1:999999999}', '%999999999d' % 1, 9**9**9, '{:999999999}'.format(1)",
-            "no DAG",
+            transcribed(),
         ),
-        ("a = " + "-" * 100_000 + "1", "nested too deeply"),
-        ("#" * 2_000_000, "1 MiB"),
+        ("a = " + "-" * 100_000 + "1", transcribed()),
+        ("#" * 2_000_000, transcribed("1 MiB")),
     ],
-    ids=lambda each: each[:20],
+    ids=lambda each: each[:20] if isinstance(each, str) else None,
 )
-def test_a_bad_or_endless_file_is_refused_with_a_reason(text: str, reason: str) -> None:
-    with pytest.raises(NotImportable, match=reason):
+def test_a_bad_or_endless_file_is_refused_with_a_reason(text: str, reason: Transcribed) -> None:
+    with pytest.raises(NotImportable, check=reason):
         imported(text)

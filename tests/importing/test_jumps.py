@@ -7,6 +7,7 @@ import random
 import pytest
 
 from tests.importing.running import run
+from tests.transcripts import transcribed
 from workflow.importing.building import Building
 from workflow.importing.jumps import Loop, NoLoop, State, Way, handed_on, loops_of, reached, wire
 from workflow.importing.report import Imported
@@ -64,5 +65,5 @@ def test_what_jumps_for_ever_fails() -> None:
 
 def test_a_jump_below_too_many_loops_is_refused() -> None:
     wired({"a": [None]}, depth=16)
-    with pytest.raises(NoLoop, match="16 loops"):
+    with pytest.raises(NoLoop, check=transcribed("16")):
         wired({"a": ["a", None]}, depth=16)

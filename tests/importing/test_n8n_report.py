@@ -11,6 +11,7 @@ import pytest
 
 from tests.importing.n8n_cases import SHOP, shop
 from tests.importing.running import run
+from tests.transcripts import transcribed
 from workflow.importing.reading import read
 from workflow.importing.report import Imported, NotImportable
 
@@ -64,30 +65,33 @@ def test_what_has_an_exact_counterpart_needs_no_package():
 @pytest.mark.parametrize(
     ("given", "named"),
     [
-        (edit("={{ $now.toISO() }}"), "$now"),
-        (edit("={{ `it's ${$env.HOME}, isn't it` }}"), "$env"),
-        (edit("={{ $json.mail.extractDomain() }}"), "extractDomain"),
-        (edit("={{ $json.tags.first() }}"), ".first"),
-        (edit("={{ DateTime.now() }}"), "DateTime"),
-        (edit("={{ $($json.name).item }}"), "written out"),
-        (edit("={{ $('Later').first().json.a }}"), "has not run"),
-        (edit("={{ $json.a"), "not closed"),
-        (node("Edit", "code", 2, {"language": "python"}), "python"),
-        (node("Edit", "code", 2, {"jsCode": "return this.helpers.httpRequest({});"}), "helpers"),
-        (node("Edit", "set", 9), "newer"),
-        (node("Edit", "set", 3.4, {"assignments": 7}), "assignments"),
-        (node("Edit", "httpRequest", 4.2, {"url": SHOP, "options": {"pagination": {"a": 1}}}), "pagination"),
+        (edit("={{ $now.toISO() }}"), transcribed("$now")),
+        (edit("={{ `it's ${$env.HOME}, isn't it` }}"), transcribed("$env")),
+        (edit("={{ $json.mail.extractDomain() }}"), transcribed("extractDomain")),
+        (edit("={{ $json.tags.first() }}"), transcribed(".first")),
+        (edit("={{ DateTime.now() }}"), transcribed("DateTime")),
+        (edit("={{ $($json.name).item }}"), transcribed()),
+        (edit("={{ $('Later').first().json.a }}"), transcribed()),
+        (edit("={{ $json.a"), transcribed()),
+        (node("Edit", "code", 2, {"language": "python"}), transcribed("python")),
+        (node("Edit", "code", 2, {"jsCode": "return this.helpers.httpRequest({});"}), transcribed("helpers")),
+        (node("Edit", "set", 9), transcribed()),
+        (node("Edit", "set", 3.4, {"assignments": 7}), transcribed("assignments")),
+        (
+            node("Edit", "httpRequest", 4.2, {"url": SHOP, "options": {"pagination": {"a": 1}}}),
+            transcribed("pagination"),
+        ),
         (
             node("Edit", "postgres", 2.5, {"operation": "executeQuery", "query": "=select {{ 1 }}"}),
-            "parameters",
+            transcribed(),
         ),
-        (node("Edit", "googleSheets", 4), "type of node"),
+        (node("Edit", "googleSheets", 4), transcribed()),
     ],
 )
 def test_what_only_n8n_can_do_is_named_and_fails_in_its_place(given, named):
     made = imported(line(given, node("Later", "noOp")))
     assert said(made, "Edit").verdict == "not_carried_over"
-    assert named in said(made, "Edit").how
+    assert said(made, "Edit").how == named
     ran = run(made)
     assert (ran.error.code, ran.error.node) == ("not_carried_over", said(made, "Edit").steps[0])
     assert "later" not in ran.results
@@ -108,7 +112,7 @@ def test_a_node_that_is_not_carried_over_fails_only_when_an_item_reaches_it_what
 def test_an_edge_that_leads_back_is_not_carried_over_and_nothing_of_the_circle_runs():
     nodes = [node("Start", "manualTrigger"), edit("again"), when_paid()]
     made = imported(graph(nodes, ("Start", "Edit"), ("Edit", "Paid"), ("Paid", "Edit", 1)))
-    assert "leads back" in said(made, "Edit").how
+    assert said(made, "Edit").how == transcribed()
     assert "paid" not in run(made).results
 
 
@@ -246,14 +250,14 @@ def test_edges_that_meet_again_and_again_do_not_double_the_workflow():
 def test_many_triggers_before_one_big_node_are_refused():
     triggers = [node(f"t{n}", "manualTrigger") for n in range(30)]
     big = node("Big", "noOp", 1, {"text": "x" * 1_000_000})
-    with pytest.raises(NotImportable, match="share so many"):
+    with pytest.raises(NotImportable, check=transcribed()):
         imported(graph([*triggers, big], *[(each["name"], "Big") for each in triggers]))
 
 
 def test_the_options_of_a_webhook_that_are_left_out_are_named() -> None:
     hook = node("Hook", "webhook", 2, {"options": {"ignoreBots": True, "responseData": "ok"}})
     made = read(json.dumps({"nodes": [hook], "connections": {}}).encode())
-    assert "left out: ignoreBots, responseData" in made.constructs[0].how
+    assert made.constructs[0].how == transcribed("ignoreBots, responseData")
 
 
 def test_a_connection_to_a_node_that_is_not_in_the_file_is_reported() -> None:

@@ -17,6 +17,7 @@ from tests.importing import node_red_itself
 from tests.importing.node_red_cases import id_of, imported_of, workflow_of
 from tests.importing.node_red_flows import FLOWS, debug, delay, function, inject, node, row, rule
 from tests.importing.running import run
+from tests.transcripts import transcribed
 from workflow.importing import node_red
 from workflow.importing.node_red import places
 from workflow.importing.report import NotImportable
@@ -150,22 +151,22 @@ def test_what_is_not_carried_over_fails_when_a_message_comes_and_no_catch_takes_
 @pytest.mark.parametrize(
     ("nodes", "why"),
     [
-        ([function("x", "return msg", "x")], "circle"),
-        ([function("x", "throw 1"), node("c", "catch", "x", scope=["x"])], "circle"),
-        ([function("x", "msg.payload = Buffer.from('a')")], "Buffer"),
-        ([function("x", "", libs=[{"var": "os", "module": "os"}])], "modules"),
-        ([node("x", "change", rules=[rule("a", "$moment()", "jsonata")])], "moment"),
-        ([node("x", "change", rules=[rule("a", "{", "json")])], "no JSON"),
-        ([node("x", "range", minin="low")], "no number"),
-        ([node("x", "http request", url="${SHOP}")], "SHOP"),
-        ([node("x", "link call", linkType="dynamic")], "chosen by the message"),
-        ([node("x", "subflow:gone")], "not in the file"),
-        ([node("x", "ui_gauge")], "ui_gauge"),
+        ([function("x", "return msg", "x")], transcribed()),
+        ([function("x", "throw 1"), node("c", "catch", "x", scope=["x"])], transcribed()),
+        ([function("x", "msg.payload = Buffer.from('a')")], transcribed("Buffer")),
+        ([function("x", "", libs=[{"var": "os", "module": "os"}])], transcribed()),
+        ([node("x", "change", rules=[rule("a", "$moment()", "jsonata")])], transcribed()),
+        ([node("x", "change", rules=[rule("a", "{", "json")])], transcribed()),
+        ([node("x", "range", minin="low")], transcribed()),
+        ([node("x", "http request", url="${SHOP}")], transcribed("SHOP")),
+        ([node("x", "link call", linkType="dynamic")], transcribed()),
+        ([node("x", "subflow:gone")], transcribed()),
+        ([node("x", "ui_gauge")], transcribed("ui_gauge")),
     ],
 )
 def test_what_cannot_come_along_is_said_and_fails(nodes, why):
     imported = imported_of([inject("in", "x", 1), *nodes])
-    assert any(why in each.how for each in imported.constructs if each.verdict == "not_carried_over")
+    assert "\n".join(each.how for each in imported.constructs if each.verdict == "not_carried_over") == why
     assert run(imported).error.code == "not_carried_over"
 
 
@@ -175,7 +176,7 @@ def test_nodes_that_nothing_reaches_are_in_the_report_and_in_no_workflow():
         [*row(payload=1), function("alone", "return msg"), off, inject("never", "", 1) | {"z": "off"}]
     )
     assert len(imported.workflows) == 1
-    assert "No start reaches it" in how(imported, "alone")
+    assert how(imported, "alone") == transcribed()
     assert "disabled" in how(imported, "never")
     assert imported.is_whole
 
@@ -270,13 +271,13 @@ def _doubling(levels):
 @pytest.mark.parametrize(
     ("nodes", "text"),
     [
-        ([debug("out")], "no flow begins"),
-        ([debug("out"), debug("out")], "two nodes have the id"),
-        ([{"id": "a", "type": "inject", "wires": ["b"]}], "entry 1 is no node"),
-        (_doubling(19), "import it in parts"),
+        ([debug("out")], transcribed()),
+        ([debug("out"), debug("out")], transcribed()),
+        ([{"id": "a", "type": "inject", "wires": ["b"]}], transcribed("1")),
+        (_doubling(19), transcribed()),
     ],
 )
 def test_a_file_that_cannot_be_imported_is_refused_with_the_reason(nodes, text, monkeypatch):
     monkeypatch.setattr(places, "WIRES_MAX", 1000)
-    with pytest.raises(NotImportable, match=text):
+    with pytest.raises(NotImportable, check=text):
         imported_of(nodes)

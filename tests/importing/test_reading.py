@@ -12,6 +12,7 @@ import pytest
 from tests.importing.running import run
 from tests.importing.serverless_files import examples
 from tests.importing.serverless_server import serving
+from tests.transcripts import transcribed
 from workflow.importing.building import Building, Names
 from workflow.importing.keys import take_keys_out
 from workflow.importing.loading import make_it_load
@@ -123,29 +124,29 @@ def test_a_file_tells_its_engine_however_it_is_saved_and_its_key_stays_behind(en
 @pytest.mark.parametrize(
     ("content", "engine", "said"),
     [
-        (b" ", None, "empty"),
-        (b'{"nodes": [{"id": "a", "data": {}}]}', None, "needs no import"),
-        (b'{"jobs": {}}', None, "none of the engines"),
-        (b"some words", None, "none of the engines"),
-        (b'{\n"a": }', None, "line 2"),
-        (b"\x89PNG", None, "UTF-8"),
-        (b'{"a": 1e999}', None, "too big"),
-        (b"[" * 100_000, None, "too deeply"),
-        (TEXTS["states"].encode(), "serverless", "no Serverless Workflow"),
-        (b"{}", "zapier", "there are serverless"),
-        (b" " * (SOURCE_BYTES_MAX + 1), None, "10 MiB"),
+        (b" ", None, transcribed()),
+        (b'{"nodes": [{"id": "a", "data": {}}]}', None, transcribed()),
+        (b'{"jobs": {}}', None, transcribed()),
+        (b"some words", None, transcribed()),
+        (b'{\n"a": }', None, transcribed("line 2")),
+        (b"\x89PNG", None, transcribed("UTF-8")),
+        (b'{"a": 1e999}', None, transcribed()),
+        (b"[" * 100_000, None, transcribed()),
+        (TEXTS["states"].encode(), "serverless", transcribed()),
+        (b"{}", "zapier", transcribed("serverless")),
+        (b" " * (SOURCE_BYTES_MAX + 1), None, transcribed("10 MiB")),
     ],
     ids=range(11),
 )
 def test_what_cannot_be_imported_is_told_why(content, engine, said):
-    with pytest.raises(NotImportable, match=said):
+    with pytest.raises(NotImportable, check=said):
         read(content, engine=engine)
 
 
 def test_functions_that_multiply_end_at_the_bound_of_steps():
     functions = {f"f{n}": {"do": [{name: {"call": f"f{n + 1}"}} for name in "ab"]} for n in range(40)}
     file = serverless(first={"call": "f0"}) | {"use": {"functions": functions | {"f40": {"do": []}}}}
-    with pytest.raises(NotImportable, match="import it in parts"):
+    with pytest.raises(NotImportable, check=transcribed()):
         read(json.dumps(file).encode())
 
 

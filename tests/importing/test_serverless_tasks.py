@@ -9,6 +9,7 @@ import pytest
 
 from tests.importing.running import run
 from tests.importing.serverless_server import serving
+from tests.transcripts import transcribed
 from workflow.importing.reading import read
 from workflow.importing.report import NotImportable
 
@@ -277,13 +278,13 @@ def test_what_looks_like_a_template_stays_a_text():
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("{id: old, specVersion: '0.8', start: a, states: []}", "0.8 or older"),
-        ("{document: {dsl: 1.0.0}, do: [{a: {set: {}, then: b}}]}", "/do/0/a: `then` names 'b'"),
-        ("{document: {dsl: 1.0.0}, do: [{a: {set: {}, then: a}}]}", "for ever"),
-        ("{document: {dsl: 1.0.0}, do: {a: {set: {}}}}", "/do is no list"),
-        ("{document: {dsl: 1.0.0}, do: [], evaluate: {language: js}}", "only those in jq"),
+        ("{id: old, specVersion: '0.8', start: a, states: []}", transcribed()),
+        ("{document: {dsl: 1.0.0}, do: [{a: {set: {}, then: b}}]}", transcribed("/do/0/a", "'b'")),
+        ("{document: {dsl: 1.0.0}, do: [{a: {set: {}, then: a}}]}", transcribed()),
+        ("{document: {dsl: 1.0.0}, do: {a: {set: {}}}}", transcribed("/do")),
+        ("{document: {dsl: 1.0.0}, do: [], evaluate: {language: js}}", transcribed()),
     ],
 )
 def test_a_file_that_is_no_workflow_of_version_1_is_told_why(text, said):
-    with pytest.raises(NotImportable, match=said):
+    with pytest.raises(NotImportable, check=said):
         read(text.encode(), "w.yaml")

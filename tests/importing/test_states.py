@@ -20,6 +20,7 @@ from tests.importing import states_cases
 from tests.importing.running import Ran, run
 from tests.importing.states_cases import CANNOT_RUN, RIGHT, Case, cases, public, recorded, stand_in
 from tests.importing.states_own import LAMBDA, OWN, choice, computing, jsonata, machine
+from tests.transcripts import transcribed
 from workflow.importing import states
 from workflow.importing.reading import read
 from workflow.importing.report import Imported, NotImportable, Tree
@@ -115,9 +116,9 @@ def test_an_invalid_file_is_refused_with_a_reason_or_gives_a_workflow_that_loads
         except NotImportable as error:
             refused[path.stem] = str(error)
     assert not [why for why in refused.values() if "export it again" in why]
-    assert "nothing leads to it" in refused["invalid-unreachable-state"]
-    assert "not among the states beside it" in refused["invalid-parallel-ob-link"]
-    assert "either Next or" in refused["invalid-next-with-end"]
+    assert refused["invalid-unreachable-state"] == transcribed()
+    assert refused["invalid-parallel-ob-link"] == transcribed()
+    assert refused["invalid-next-with-end"] == transcribed()
 
 
 def test_any_value_in_any_field_is_imported_or_refused_with_a_reason() -> None:
@@ -319,9 +320,9 @@ def test_what_is_too_big_is_refused_or_said() -> None:
     nested = machine({})
     for _ in range(17):
         nested = machine({"Type": "Map", "ItemProcessor": nested})
-    with pytest.raises(NotImportable, match="more than 16 loops"):
+    with pytest.raises(NotImportable, check=transcribed("16")):
         imported(nested)
-    with pytest.raises(NotImportable, match="10,000 steps"):
+    with pytest.raises(NotImportable, check=transcribed("10,000")):
         states.imported(machine(*[{}] * 10_001), "test")
     rule = {"Or": [{"Variable": "$.a", "NumericEquals": n} for n in range(900)], "Next": "one"}
-    assert "longer or deeper" in imported(machine(choice(rule), one={})).constructs[0].how
+    assert imported(machine(choice(rule), one={})).constructs[0].how == transcribed()

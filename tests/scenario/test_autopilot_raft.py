@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster_rig import AUTOPILOT, Rig
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 
@@ -34,7 +35,7 @@ async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vot
     assert rig.voters() == ["n1"]
     view = await rig.nodes["n2"].control.view()
     assert (view.voters, view.losses_survived, view.voters_wanted) == (1, 0, 3)
-    assert "one more node" in view.next
+    assert view.next == transcribed()
 
     await rig.join("n3")
     await rig.until_voters("n1", "n2", "n3")

@@ -33,6 +33,7 @@ from raft.settings import Settings
 from raft.storage_api import Config, Entry
 from tests.sim.raft import schedules
 from tests.sim.raft.lab import Lab, between, entries_of, meta_of
+from tests.transcripts import transcribed
 
 SCHEDULES = [
     function
@@ -505,7 +506,7 @@ def test_a_learner_is_promoted_only_when_it_has_caught_up() -> None:
     lab = Lab("abcd", voters="abc", settings=Settings(learner_lag_entries_max=3))
     leader = lab.elect("a", "a", "b", "c")
     voters = dict(leader.core.log.config.voters)
-    with pytest.raises(MembershipRefused, match="not a learner"):
+    with pytest.raises(MembershipRefused, check=transcribed()):
         leader.core.propose_config(Config({**voters, "d": ""}, {}))
     leader.core.propose_config(Config(voters, {"d": ""}))
     for number in range(5):
@@ -528,9 +529,9 @@ def test_two_voters_do_not_change_at_once() -> None:
     lab = Lab("abcde")
     leader = lab.elect("a")
     lab.settle()
-    with pytest.raises(MembershipRefused, match="one voter"):
+    with pytest.raises(MembershipRefused, check=transcribed()):
         leader.core.propose_config(Config(dict.fromkeys("abc", ""), {}))
-    with pytest.raises(MembershipRefused, match="at least one"):
+    with pytest.raises(MembershipRefused, check=transcribed()):
         leader.core.propose_config(Config({}, dict.fromkeys("abcde", "")))
 
 

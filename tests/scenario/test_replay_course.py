@@ -27,6 +27,7 @@ from node.replaying.replay import replay
 from tests.bundles_rig import ID, Run, bundle_of, encoded, payload_of, step_types_of
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
 from tests.features.forks.world import calc, flow, post, step, with_step
+from tests.transcripts import transcribed
 from thaiyyal import StepFailed
 from workflow import codec
 from workflow.messages import SegmentResult, StepError
@@ -344,10 +345,10 @@ def test_a_child_that_is_not_there_is_answered_and_named_unless_it_is_what_is_ch
     bundle = bundle_of(PARENT, children={"child": CHILD})
     bundle = replace(bundle, sources={ID: bundle.sources[ID]})
     verdict = again(bundle).verdict
-    assert (verdict.outcome, verdict.not_run, "cannot be read" in verdict.why) == (
+    assert (verdict.outcome, verdict.not_run, verdict.why) == (
         "same",
         ("sub_workflow",),
-        True,
+        transcribed(),
     )
     assert again(bundle, children={"child": payload_of(CHILD)}).verdict.outcome == "not_recorded"
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from cli.output import json_text, value_text
+from tests.transcripts import transcribed
 from thaiyyal import File
 from thaiyyal.files import from_json, to_json
 
@@ -43,7 +44,7 @@ def test_an_object_that_only_looks_like_a_file_stays_one(similar: Any):
 def test_what_json_has_not_is_refused():
     with pytest.raises(ValueError, match="not JSON"):
         to_json(float("nan"))
-    with pytest.raises(TypeError, match="type set has no form in JSON"):
+    with pytest.raises(TypeError, check=transcribed("set")):
         to_json({1})
 
 

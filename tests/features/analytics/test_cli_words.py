@@ -20,6 +20,7 @@ from node.features.analytics.insights.unusual import Finding, Release
 from node.features.analytics.schema import Rows
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
+from tests.transcripts import transcribed
 
 NOW = datetime(2026, 12, 30, 12, tzinfo=UTC)
 GAP = {
@@ -53,28 +54,28 @@ def compared(folder, capsys, before, after):
 def test_bigger_orders_are_not_called_a_slower_step(tmp_path, capsys):
     first, cause, mix = compared(tmp_path, capsys, [("item", 1)] * 2, [("item", 1)] * 5)
     assert first.startswith("order is slower")
-    assert cause.endswith("item: attempts in an execution: 5, against 2")
-    assert "comes from the mix" in mix
+    assert cause == transcribed("5", "2")
+    assert mix == transcribed()
 
 
 def test_causes_stand_by_their_size_and_a_trifle_is_left_out(tmp_path, capsys):
     before, after = [("log", 0.01), ("pay", 1)], [("log", 0.02), ("pay", 2), ("fraud", 3)]
     _, first, second = compared(tmp_path, capsys, before, after)
     assert first.endswith("s  fraud is new")
-    assert "pay: an attempt takes " in second
+    assert second == transcribed("pay")
 
 
 def test_a_step_that_a_slower_one_beside_it_has_overtaken_is_taken_off(tmp_path, capsys):
     beside = {"critical": False}
     before, after = [("stock", 2), ("pay", 1, beside)], [("stock", 2, beside), ("pay", 4)]
     _, pay, stock = compared(tmp_path, capsys, before, after)
-    assert stock.endswith("stock: executions wait less for it")
+    assert stock == transcribed("stock")
     assert [round(float(line.split()[0])) for line in (pay, stock)] == [4, -2]
 
 
 def test_of_equal_weeks_no_difference_can_be_told(tmp_path, capsys):
     [only] = compared(tmp_path, capsys, [("pay", 1)], [("pay", 1)])
-    assert only.startswith("order: no difference can be told")
+    assert only == transcribed("order")
 
 
 def test_an_activity_of_a_log_that_follows_itself_is_folded():
@@ -106,40 +107,40 @@ def test_doctor_says_nothing_of_tables_that_are_well_nor_of_a_voter_that_cannot_
     earlier = {**VOTER, "node": "n2", "is_heard": False, "complete_until": None, "problem": "no such method"}
     assert findings(Heard([VOTER, earlier]), NOW, ["n1"]) == []
     [found] = findings(Heard([VOTER, earlier]), NOW, ["n1", "n2"])
-    assert found.text == "n2 does not say how its tables are: no such method"
+    assert found.text == transcribed("n2")
 
 
 @pytest.mark.parametrize(
     ("fields", "verdict", "text"),
     [
-        ({"complete_until": "2026-12-30T11:00:00Z"}, "warn", "are 60 min behind, with 3 executions"),
-        ({"problem": "the disk is\x1b full"}, "warn", "have a problem: the disk is  full"),
+        ({"complete_until": "2026-12-30T11:00:00Z"}, "warn", transcribed("60 min", "3")),
+        ({"problem": "the disk is\x1b full"}, "warn", transcribed("disk", "full")),
         (
             {"damaged": [{"file": "a.parquet", "is_mended": False}], "gaps": [{**GAP, "why": "damaged"}]},
             "warn",
-            "a.parquet",
+            transcribed("a.parquet"),
         ),
-        ({"damaged": [{"file": "a.parquet", "is_mended": True}]}, "unknown", "the rows are back"),
-        ({"gaps": [GAP]}, "warn", "may be missing: they left"),
-        ({"gaps": [{**GAP, "until": "2026-12-01T00:00:00Z"}]}, "unknown", "may be missing"),
-        ({"gaps": [{**GAP, "why": "taking_over"}]}, "unknown", "may be missing"),
+        ({"damaged": [{"file": "a.parquet", "is_mended": True}]}, "unknown", transcribed()),
+        ({"gaps": [GAP]}, "warn", transcribed()),
+        ({"gaps": [{**GAP, "until": "2026-12-01T00:00:00Z"}]}, "unknown", transcribed()),
+        ({"gaps": [{**GAP, "why": "taking_over"}]}, "unknown", transcribed()),
     ],
 )
 def test_doctor_names_what_is_wrong_with_tables_and_what_to_do(fields, verdict, text):
     [found] = findings(Heard([{**VOTER, **fields}]), NOW, ["n1"])
     assert (found.check, found.verdict, bool(found.what_to_do)) == ("analytics", verdict, True)
-    assert text in found.text
+    assert found.text == text
 
 
 def test_doctor_names_a_breach_that_nobody_is_told_of_while_it_lasts():
     breach = {"until": None, "problem": "the quota is used up"}
     burns, untold = findings(Heard(goals=[{**GOAL, "burning": True, "breach": breach}]), NOW, [])
-    assert "THAIYYAL_TENANT=shop thaiyyal-node analytics goal show quick" in burns.what_to_do
-    assert untold.text == "nobody is told of shop/quick: tell cannot be started: the quota is used up"
+    assert burns.what_to_do == transcribed("THAIYYAL_TENANT=shop", "quick")
+    assert untold.text == transcribed("shop/quick", "tell", "quota")
     [well] = findings(Heard(goals=[{**GOAL, "breach": {**breach, "until": "2026-12-30T10:00:00Z"}}]), NOW, [])
     assert well.verdict == "ok"
     [spent] = findings(Heard(goals=[{**GOAL, "standing": {**GOAL["standing"], "budget_left": -1}}]), NOW, [])
-    assert "its budget is spent" in spent.text
+    assert spent.text == transcribed()
 
 
 def test_an_anomaly_has_its_numbers_and_without_a_past_none_is_denied(capsys):
@@ -148,6 +149,6 @@ def test_an_anomaly_has_its_numbers_and_without_a_past_none_is_denied(capsys):
     print_anomalies(shown.anomalies_object(Anomalies([slow], 1, 168, 0)))
     title, numbers, slowest = capsys.readouterr().out.splitlines()
     assert title == "order: pay was slower from 2027-01-15 08:00 to 2027-01-15 09:00 UTC"
-    assert ("likely cause: version 4" in numbers, slowest) == (True, "  x1  9 s")
+    assert (numbers, slowest) == (transcribed("4"), "  x1  9 s")
     print_anomalies(shown.anomalies_object(Anomalies([], 0, 0, 5)))
-    assert capsys.readouterr().err.startswith("too little past to judge")
+    assert capsys.readouterr().err == transcribed()

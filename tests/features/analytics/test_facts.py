@@ -13,6 +13,7 @@ from node.values.references import Reference, fields_of, object_of
 from node.values.sealing import DataKey, TenantKeys
 from tests.level2_rig import level2
 from tests.marks_rig import step
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.level2.facts import are_meant
 from workflow.renaming import renamed, with_inputs_renamed
@@ -136,28 +137,28 @@ async def test_an_input_with_a_class_is_named_as_sealed_also_where_it_was_not_gi
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("secrets.KEY", "secrets.KEY: a fact is kept in the clear"),
-        ("connections.db.password", "connections: a fact is kept in the clear"),
-        ("node.doubel", "there is no step with this id; did you mean node.double?"),
-        ("node.inner", "in the body of 'each', and may run often or never; read node.each"),
-        ("inputs.amout", "inputs.amout is not declared; did you mean inputs.amount?"),
-        ("inputs.amount + price", "not 'price'"),
-        ("{{ inputs.amount }}", "write it without {{ }}"),
-        ("inputs.amount +", "must be an expression"),
-        ("text(now()) + inputs.amount", "now() is not to be had here"),
+        ("secrets.KEY", transcribed("secrets.KEY")),
+        ("connections.db.password", transcribed("connections")),
+        ("node.doubel", transcribed("node.double")),
+        ("node.inner", transcribed("each", "node.each")),
+        ("inputs.amout", transcribed("inputs.amout", "inputs.amount")),
+        ("inputs.amount + price", transcribed("price")),
+        ("{{ inputs.amount }}", transcribed()),
+        ("inputs.amount +", transcribed()),
+        ("text(now()) + inputs.amount", transcribed()),
     ],
 )
 def test_a_wrong_fact_is_refused_with_its_place(text, problem):
     [found], _ = said(workflow({"it": text}, inputs={"amount": {"type": "number"}}))
     assert found.startswith("facts.it: ")
-    assert problem in found
+    assert found == problem
 
 
 def test_a_workflow_has_twenty_facts_at_most_with_plain_names():
     many = {f"f{at}": "inputs.amount" for at in range(21)}
     assert said(workflow(many))[0][0].startswith("facts: has 21 facts (limit: 20)")
     assert said(workflow(dict(list(many.items())[:20]))) == ([], [])
-    assert said(workflow({"a b": "inputs.amount"}))[0][0].startswith("facts.a b: the name of a fact")
+    assert said(workflow({"a b": "inputs.amount"}))[0][0] == transcribed("facts.a b")
 
 
 def test_a_fact_that_reads_a_class_is_warned_of_unless_a_step_lets_go():
@@ -180,7 +181,7 @@ def test_a_fact_that_reads_a_class_is_warned_of_unless_a_step_lets_go():
 )
 def test_an_editors_key_and_level_1_stay_valid_and_name_no_facts(payload):
     problems, [warning] = said(payload)
-    assert (problems, "passed over" in warning, reader_of(payload)) == ([], True, None)
+    assert (problems, warning, reader_of(payload)) == ([], transcribed(), None)
 
 
 async def test_wrong_facts_are_refused_when_they_are_sent_and_a_stored_version_goes_on(monkeypatch):
@@ -212,7 +213,7 @@ def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact()
     both = merged(base, ours, theirs)
     assert (both.conflicts, sorted(both.tree["facts"])) == ([], ["a", "b", "c"])
     [conflict] = merged(base, ours, base | {"nodes": NODES[:-1], "edges": EDGES[:-1]}).conflicts
-    assert (conflict.field, "reads the step bill" in conflict.why) == ("facts.b", True)
+    assert (conflict.field, conflict.why) == ("facts.b", transcribed("bill"))
 
 
 @pytest.mark.parametrize(

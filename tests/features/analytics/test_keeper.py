@@ -18,6 +18,7 @@ from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import File, Part, tenant_folder
 from node.inquiry import Gap
 from tests.features.analytics.keeper_rig import DAY_S, voter
+from tests.transcripts import transcribed
 from tests.unit.coordinator.test_history_copy import copy_all, known
 
 
@@ -317,7 +318,7 @@ async def test_a_copy_with_another_hash_count_tenant_or_day_is_refused(tmp_path)
         await other.end("a")
         await other.take()
         [part] = other.parts()
-        with pytest.raises(StoreDamaged, match="another hash"):
+        with pytest.raises(StoreDamaged, check=transcribed()):
             own.adopt(other, part, spoil=flip)
         with pytest.raises(StoreDamaged, match="other rows"):
             own.adopt(other, replace(part, files=(replace(part.files[0], rows=2), *part.files[1:])))

@@ -16,6 +16,7 @@ from node.features.analytics.process.engine import connect
 from node.features.analytics.process.tables import Tables
 from node.features.analytics.schema import ExecutionRow, Rows
 from tests.features.analytics.rig import write_parts
+from tests.transcripts import transcribed
 
 READS = [
     "FROM '{other}'",
@@ -162,7 +163,7 @@ def test_a_refusal_names_its_limit_or_the_mistake(place):
             rows_of(tables, "SELECT repeat('x', 20000) FROM range(1000)")
         with pytest.raises(RequestInvalid, match=r'"duration" not found[^*]*duration_s'):
             rows_of(tables, "SELECT duration FROM executions")
-        with pytest.raises(RequestInvalid, match="PIVOT has to name its columns"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             rows_of(tables, "PIVOT executions ON status")
         for sql in (
             "SELECT " + "(" * 20_000 + "1" + ")" * 20_000,

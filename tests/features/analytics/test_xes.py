@@ -12,6 +12,7 @@ from node.features.analytics.exchange.cases import Cases
 from node.features.analytics.exchange.xes_reading import XesReader
 from node.features.analytics.schema import Rows
 from tests.features.analytics.exchange_rig import REPAIRS, imported
+from tests.transcripts import transcribed
 
 TEXT = REPAIRS.read_text()
 RETURN = "prüfen & return"
@@ -194,7 +195,7 @@ def test_what_is_no_log_is_refused_with_its_cause(read, words):
 
 def test_a_log_without_a_case_is_refused(tmp_path):
     with (
-        pytest.raises(RequestInvalid, match="no <trace> with an <event>"),
+        pytest.raises(RequestInvalid, check=transcribed()),
         imported(tmp_path, log(event("a"))),
     ):
         pass

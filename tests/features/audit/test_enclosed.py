@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from node.features.audit.enclosed import verify
+from tests.transcripts import transcribed
 
 VECTORS = Path(__file__).parents[4] / "shared" / "public" / "merkle" / "testdata" / "inclusion"
 CLUSTER = "c1" * 16
@@ -222,7 +223,7 @@ def test_records_that_are_not_here_are_named(archive, judge):
     assert found.pop("outside_time") in range(archive.keys.now, archive.keys.now + HOUR, 1000)
     ranges = {"segments": [1, 6], "records": [1, 30], "missing": [[16, 25]], "elsewhere": [[26, 30]]}
     assert found == {"cluster": CLUSTER, **ranges}
-    assert "segments 5 to 6 have no time stamp" in "".join(result["unchecked"])
+    assert "".join(result["unchecked"]) == transcribed("5", "6")
 
 
 def signed_twice(text: bytes) -> bytes:
@@ -373,7 +374,7 @@ def test_without_openssl_there_is_no_verdict(original, tmp_path):
     command = [sys.executable, verify.__file__, original.path]
     ended = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout) == (2, "")
-    assert "openssl is needed" in ended.stderr
+    assert ended.stderr == transcribed()
 
 
 def test_trees_and_paths_of_each_size_are_those_of_the_definition():

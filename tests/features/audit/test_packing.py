@@ -21,6 +21,7 @@ from node.coordinator.state.audit_chain import START, chained
 from node.coordinator.state.audit_segments import BEFORE_ALL
 from node.errors import Unavailable
 from tests.features.audit.voters_rig import HOUR_S, voters
+from tests.transcripts import transcribed
 
 COUNT = packing.HERE_MAX + 5
 TEXTS = [
@@ -94,7 +95,7 @@ async def test_what_the_process_finds_wrong_is_damage(tmp_path, text, said):
 
 
 @pytest.mark.parametrize(
-    ("sent", "said"), [(signal.SIGKILL, "has ended with status -9"), (signal.SIGSTOP, "has not answered")]
+    ("sent", "said"), [(signal.SIGKILL, transcribed("-9")), (signal.SIGSTOP, transcribed())]
 )
 async def test_a_process_that_dies_or_stands_still_leaves_nothing(tmp_path, monkeypatch, sent, said):
     pids = []
@@ -105,7 +106,7 @@ async def test_a_process_that_dies_or_stands_still_leaves_nothing(tmp_path, monk
         if sent == signal.SIGSTOP:
             monkeypatch.setattr(packing, "ANSWER_S_MAX", 0.2)
 
-    with pytest.raises(Unavailable, match=said):
+    with pytest.raises(Unavailable, check=said):
         await pack(tmp_path, meanwhile=hit)
     assert files_in(tmp_path) == {}
     assert not Path(f"/proc/{pids[0]}").exists()

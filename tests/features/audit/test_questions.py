@@ -31,6 +31,7 @@ from node.features.queues.questions import PauseQueue
 from node.identity.identity import Identity, found_cluster
 from node.identity.seals import signer_of
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import Rig, running
 
@@ -147,7 +148,7 @@ async def test_what_was_changed_on_the_disk_is_not_signed(rig, tmp_path):
         await rig.run(by=BOB)
     await exported(rig, ExportAudit(EVERYTHING))
     changed_on_disk(tmp_path, "UPDATE audit SET record = replace(record, 'bob', 'eve') WHERE number = 2")
-    with pytest.raises(Conflict, match="record 2 of the audit log does not fit"):
+    with pytest.raises(Conflict, check=transcribed("2")):
         await exported(rig, ExportAudit(EVERYTHING))
 
 
@@ -165,7 +166,7 @@ async def test_nor_is_a_chain_that_was_made_anew_from_there_on(rig, tmp_path):
             tmp_path, "UPDATE audit SET record = ?, hash = ? WHERE number = ?", record, hash, row.number
         )
     for question in (ExportAudit(EVERYTHING), ExportAudit(EVERYTHING, 0, 1)):
-        with pytest.raises(Conflict, match="as the cluster knows it"):
+        with pytest.raises(Conflict, check=transcribed()):
             await exported(rig, question)
 
 

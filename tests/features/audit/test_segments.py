@@ -34,6 +34,7 @@ from node.features.audit.verify import verify
 from tests.features.audit.voters_rig import HOUR_S, NEWEST, Voters, voters
 from tests.forward_rig import engine_of
 from tests.small_disk import fill, mounted
+from tests.transcripts import transcribed
 
 WHO = ("local:ann", "token:9 (payroll-admin)", 'jwt:"o\\neil"', "jwt:änne", "node:a")
 TARGETS = ("", "gpu", "a/b", 'say "target":"gpu"', "ü")
@@ -181,7 +182,7 @@ async def test_a_cut_that_does_not_go_on_from_the_last_is_refused(tmp_path, iden
         first = rig.leader.audit_log.segments[1]
         following = msgspec.structs.replace(first, number=2, first=6, last=7, previous=first.hash)
         for wrong in (first, following, msgspec.structs.replace(following, last=8)):
-            with pytest.raises(Conflict, match="does not follow"):
+            with pytest.raises(Conflict, check=transcribed()):
                 await rig.leader.propose(CutSegment(wrong))
 
 
@@ -204,7 +205,7 @@ async def test_rows_that_were_changed_are_sealed_by_no_leader_and_copied_by_a_fo
         change_rows(rig, "a", change)
         await rig.work()
         assert not rig.leader.audit_log.segments
-        assert "history.db was changed" in rig.all["a"].chores["cutting"].problem
+        assert rig.all["a"].chores["cutting"].problem == transcribed()
         await rig.lead("b")
         await rig.work()
         assert rig.all["a"].disk.unfit == {1}
@@ -296,7 +297,7 @@ async def test_without_room_the_oldest_go_and_a_record_names_them(tmp_path, iden
         assert (await rig.found(Wanted(actions=frozenset(["dropAuditRecords"]))))[0]["target"] == "1-200"
         assert (await rig.leader.audit_log.read(0, 451)).start.number == 200
         assert verify(await exported(rig), authorities).first == 201
-        with pytest.raises(NotFound, match="is gone"):
+        with pytest.raises(NotFound, check=transcribed()):
             await proof_of(rig.leader, 200, None)
 
 
@@ -320,7 +321,7 @@ async def test_an_export_names_a_gap_in_its_middle(tmp_path, identity, authoriti
             await rig.found()
         await rig.work(61)
         assert await rig.numbers() == [1, 2, 5, 6, 7]
-        with pytest.raises(Conflict, match="records 3 to 4 are gone"):
+        with pytest.raises(Conflict, check=transcribed("3", "4")):
             await exported(rig)
         since = rig.leader.audit_log.segments[2].until // 1000 + 1
         assert verify(await exported(rig, since=since), authorities).first == 5

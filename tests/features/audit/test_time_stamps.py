@@ -26,6 +26,7 @@ from node.features.audit.time_stamps import check_address, fetch_stamp
 from node.features.audit.verify import read_authorities
 from node.features.audit.verify_stamp import check_stamp
 from tests.time_authority import TimeAuthority
+from tests.transcripts import Transcribed, transcribed
 
 DIGEST = sha256(b"a segment").digest()
 
@@ -83,26 +84,26 @@ async def test_authorities_that_are_set_otherwise_are_understood(tmp_path: Path,
 
 
 @pytest.mark.parametrize(
-    ("unfit", "said"),
+    "unfit",
     [
-        ({"purposes": ()}, "not one for time stamps"),
-        ({"purposes": (Purpose.TIME_STAMPING, Purpose.SERVER_AUTH)}, "not one for time stamps"),
-        ({"between": True, "between_is_ca": False}, "another authority"),
+        {"purposes": ()},
+        {"purposes": (Purpose.TIME_STAMPING, Purpose.SERVER_AUTH)},
+        {"between": True, "between_is_ca": False},
     ],
 )
 def test_a_certificate_that_may_not_stamp_is_refused_as_by_openssl(
-    tmp_path: Path, unfit: dict[str, Any], said: str
+    tmp_path: Path, unfit: dict[str, Any]
 ) -> None:
     authority = TimeAuthority(tmp_path, **unfit)
     stamp = authority.stamp_at(DIGEST, 1_700_000_000_000)
     assert not authority.accepts(stamp, DIGEST)
-    with pytest.raises(StampInvalid, match=said):
+    with pytest.raises(StampInvalid, check=transcribed()):
         check_stamp(stamp, DIGEST, read_authorities(authority.ca_file.read_bytes()))
 
 
 def test_another_certificate_for_the_same_key_is_refused(tmp_path: Path) -> None:
     stamp = TimeAuthority(tmp_path).stamp_at(DIGEST, 1_700_000_000_000)
-    with pytest.raises(StampInvalid, match="names another certificate"):
+    with pytest.raises(StampInvalid, check=transcribed()):
         check_stamp(stamp.replace(b"by a long name", b"by a fine name"), DIGEST, ())
 
 
@@ -114,48 +115,48 @@ async def test_the_user_in_the_address_logs_in(authority: TimeAuthority) -> None
 @pytest.mark.parametrize(
     ("status", "body", "said"),
     [
-        (503, b"", "status 503"),
-        (301, b"", "give the address to which it leads"),
-        (200, b"", "no time stamp"),
-        (200, b"<html>Log in first</html>", "no time stamp"),
-        (200, bytes(64 * 1024), "no time stamp"),
-        (200, bytes(64 * 1024 + 1), "more than 64 kB"),
+        (503, b"", transcribed("503")),
+        (301, b"", transcribed()),
+        (200, b"", transcribed()),
+        (200, b"<html>Log in first</html>", transcribed()),
+        (200, bytes(64 * 1024), transcribed()),
+        (200, bytes(64 * 1024 + 1), transcribed("64 kB")),
     ],
     ids=lambda each: len(each) if isinstance(each, bytes) else each,
 )
 async def test_what_is_no_stamp_is_named(
-    authority: TimeAuthority, status: int, body: bytes, said: str
+    authority: TimeAuthority, status: int, body: bytes, said: Transcribed
 ) -> None:
     authority.answer = lambda _: (status, body)
-    assert said in await refusal(authority.url)
+    assert await refusal(authority.url) == said
 
 
 async def test_a_refusal_is_told_in_the_words_of_the_authority(authority: TimeAuthority) -> None:
     authority.answer = lambda _: (200, authority.reply(request_for(b"short", 1)))
-    assert "it is a refusal: 'Bad message digest.'" in await refusal(authority.url)
+    assert await refusal(authority.url) == transcribed("Bad message digest.")
 
 
 async def test_an_answer_to_another_request_is_not_taken(authority: TimeAuthority) -> None:
     authority.answer = lambda request: (200, authority.reply(request.replace(DIGEST, bytes(32))))
-    assert "another digest" in await refusal(authority.url)
+    assert await refusal(authority.url) == transcribed()
     authority.answer = lambda _: (200, authority.reply(request_for(DIGEST, 1)))
     assert "nonce" in await refusal(authority.url)
 
 
 async def test_an_answer_with_a_bad_signature_is_not_taken(authority: TimeAuthority) -> None:
     authority.answer = lambda request: (200, authority.reply(request)[:-8] + bytes(8))
-    assert "its signature" in await refusal(authority.url)
+    assert await refusal(authority.url) == transcribed()
 
 
 async def test_an_authority_that_is_away_or_slow_is_named(tmp_path: Path) -> None:
     done = threading.Event()
     with TimeAuthority(tmp_path) as authority:
         authority.away = True
-        assert f"{authority.url.removesuffix('/tsa')} gave no whole answer" in await refusal(authority.url)
+        assert await refusal(authority.url) == transcribed(authority.url.removesuffix("/tsa"))
         authority.away, authority.answer = False, lambda _: (200, bytes(done.wait(60)))
-        assert "did not answer within 0.05 s" in await refusal(authority.url, 0.05)
+        assert await refusal(authority.url, 0.05) == transcribed("0.05 s")
         done.set()
-    assert "cannot be reached: Connection refused" in await refusal(authority.url)
+    assert await refusal(authority.url) == transcribed("Connection")
 
 
 def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
@@ -189,6 +190,6 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
 )
 def test_what_is_no_address_is_refused_without_being_repeated(url: str) -> None:
     check_address("https://ann:hush@tsa.example.org:8443/a?b=c")
-    with pytest.raises(ValueError, match="has an address like") as raised:
+    with pytest.raises(ValueError, check=transcribed()) as raised:
         check_address(url)
     assert "hush" not in str(raised.value)

@@ -14,6 +14,7 @@ from node.features.audit.verify import ChainBroken, read_authorities, record_lin
 from node.identity.identity import found_cluster
 from node.identity.seals import signer_of
 from tests.features.audit.chains import export_of, some_record
+from tests.transcripts import transcribed
 
 
 @pytest.fixture
@@ -47,7 +48,7 @@ def test_a_changed_record_is_named(lines, authorities):
     lines[4] = lines[4].replace(b"local:ann", b"local:bob")
     error = broken(lines, authorities)
     assert (error.number, error.line) == (4, 5)
-    assert "record 4 (line 5) does not fit its hash" in error.message
+    assert error.message == transcribed("4", "5")
 
 
 def test_a_dropped_record_is_named(lines, authorities):
@@ -68,13 +69,13 @@ def test_an_inserted_record_is_named(lines, authorities):
 def test_what_was_cut_off_at_the_end_is_missed(lines, authorities):
     error = broken(lines[:-3], authorities)
     assert error.number == 7
-    assert "cut off" in error.message
-    assert "cut off" in broken(lines[:1], authorities).message
+    assert error.message == transcribed()
+    assert broken(lines[:1], authorities).message == transcribed()
     assert "missing" in broken([*lines[:-3], lines[-1]], authorities).message
 
 
 def test_what_was_cut_off_at_the_beginning_is_missed(lines, authorities):
-    assert "beginning was removed" in broken(lines[1:], authorities).message
+    assert broken(lines[1:], authorities).message == transcribed()
     assert broken([lines[0], *lines[3:]], authorities).number == 1
 
 
@@ -83,12 +84,12 @@ def test_a_chain_that_was_made_anew_does_not_fit_its_seal(lines, signer, authori
     forged = [some_record(number, "other" if number == 3 else "default") for number in range(1, 9)]
     anew = export_of(forged, signer, wall=now)
     error = broken([*anew[:-1], lines[-1]], authorities)
-    assert "records 1 to 8 are not those that were sealed" in error.message
+    assert error.message == transcribed("8")
 
 
 def test_a_seal_of_another_cluster_does_not_hold(tmp_path, authorities, now):
     stranger = signer_of(found_cluster(tmp_path, node_id="n1"))
-    assert "another cluster's" in broken(export_of([some_record(1)], stranger, wall=now), authorities).message
+    assert broken(export_of([some_record(1)], stranger, wall=now), authorities).message == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -98,12 +99,12 @@ def test_a_seal_of_another_cluster_does_not_hold(tmp_path, authorities, now):
 def test_a_seal_that_was_changed_does_not_hold(lines, authorities, was, becomes):
     assert was in lines[-1]
     lines[-1] = lines[-1].replace(was, becomes)
-    assert "does not hold" in broken(lines, authorities).message
+    assert broken(lines, authorities).message == transcribed()
 
 
 def test_a_seal_from_after_its_certificate_had_ended_does_not_hold(signer, authorities, now):
     late = export_of([some_record(1)], signer, wall=now + 50 * 366 * 86_400)
-    assert "not valid" in broken(late, authorities).message
+    assert broken(late, authorities).message == transcribed()
 
 
 def test_without_authorities_only_the_chain_is_checked(lines):

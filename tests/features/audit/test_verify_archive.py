@@ -35,6 +35,7 @@ from tests.features.audit.archives import (
 )
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store
 from tests.time_authority import TimeAuthority
+from tests.transcripts import Transcribed, note_command, transcribed
 
 Verify = Callable[..., tuple[int, str]]
 NODE = Node("n1")
@@ -53,7 +54,9 @@ def verify(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pyte
         with pytest.raises(SystemExit) as ended:
             main(["audit", "verify", *arguments])
         assert isinstance(ended.value.code, int)
-        return ended.value.code, "".join(capsys.readouterr())
+        output = "".join(capsys.readouterr())
+        note_command(["audit"], output)
+        return ended.value.code, output
 
     return run
 
@@ -68,18 +71,17 @@ def test_a_sound_archive_is_told_in_one_line_and_then_what_was_not_checked(
     status, said = verify("archive", "--ca", "ca.crt", "--tsa-ca", "tsa/ca.pem")
     first, *rest = said.splitlines()
     assert status == 0
-    assert first == "segments 1 to 6 are sound: records 1 to 18; last outside time 2026-04-01 01:46:44 UTC"
+    assert first == transcribed("6", "18", "2026-04-01 01:46:44 UTC")
     assert [line.split(": ")[1] for line in rest] == [
         "records 1 to 6",
         "records 10 to 12",
-        "the time of segment 3",
-        "the time of segment 6",
-        "whether segments behind 6 were removed",
+        transcribed("3"),
+        transcribed("6"),
+        transcribed("6"),
     ]
     _, said = verify("archive", "--from", "6")
-    assert said.startswith("segment 6 is sound: records 16 to 18; no outside time\n")
+    assert said == transcribed("6", "16", "18")
     assert f"with --ca. Taken on trust: SHA-256 {NODE.fingerprint}" in said
-    assert "not checked: the segments before 6" in said
     assert "with --tsa-ca" in verify("archive")[1]
 
 
@@ -115,21 +117,21 @@ def test_letters_that_powershell_has_recoded_are_named_as_the_cause(verify: Veri
 @pytest.mark.parametrize(
     ("arguments", "status", "words"),
     [
-        ("nothing", 2, "nothing cannot be checked: No such file"),
-        ("tsa", 1, "is this the top of an archive?"),
-        ("x.gz", 2, "name the top directory"),
-        ("wide.jsonl", 2, "saved again"),
-        ("empty.json", 1, "it is empty"),
-        ("empty.json --from 2", 2, "--from has no meaning for a proof"),
-        ("export.json --late 0", 2, "--late has no meaning for an export"),
-        (". --chain-only", 2, "--chain-only has no meaning for an archive"),
-        (". --late nan", 2, "a number of hours"),
-        (". --tsa-ca empty.json", 2, "holds no certificate"),
-        ("ftp://127.0.0.1/a", 2, "s3://BUCKET/PREFIX"),
+        ("nothing", 2, transcribed("No such")),
+        ("tsa", 1, transcribed()),
+        ("x.gz", 2, transcribed()),
+        ("wide.jsonl", 2, transcribed()),
+        ("empty.json", 1, transcribed()),
+        ("empty.json --from 2", 2, transcribed("--from")),
+        ("export.json --late 0", 2, transcribed("--late")),
+        (". --chain-only", 2, transcribed("--chain-only")),
+        (". --late nan", 2, transcribed()),
+        (". --tsa-ca empty.json", 2, transcribed()),
+        ("ftp://127.0.0.1/a", 2, transcribed("s3://BUCKET/PREFIX")),
     ],
 )
 def test_what_cannot_be_checked_is_named(
-    verify: Verify, stamper: TimeAuthority, arguments: str, status: int, words: str
+    verify: Verify, stamper: TimeAuthority, arguments: str, status: int, words: Transcribed
 ) -> None:
     export = '{"seal":{}}\n'
     files = {
@@ -140,7 +142,7 @@ def test_what_cannot_be_checked_is_named(
     write(Path(), files | {"empty.json": b""})
     found, said = verify(*arguments.split())
     assert found == status
-    assert words in said
+    assert said == words
 
 
 @pytest.mark.parametrize("size", [1023, 1024, 1025, 5000])
@@ -192,7 +194,7 @@ def test_several_processes_name_the_first_fault_and_end_with_it(
 
 
 def test_a_process_that_dies_is_an_error_and_no_verdict() -> None:
-    with pytest.raises(OSError, match="was ended"):
+    with pytest.raises(OSError, check=transcribed()):
         list(side_by_side(os._exit, [1, 1], 2))
 
 

@@ -16,6 +16,7 @@ from node.features.audit_streams.questions import DeleteStream, PauseStream
 from node.worker.settings import WorkerSettings
 from tests.features.audit_streams.receivers import partly, web
 from tests.features.audit_streams.rig import leading
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow.steps.base import Settings
 
@@ -86,7 +87,7 @@ async def test_who_was_away_gets_what_is_new_first_and_the_log_tells_of_the_outa
             receiver.judge = lambda bodies: (503, {}, b"")
             old = await leader.make(700)
             view = await leader.until(lambda view: view.state == "down")
-            assert view.problem == "it answers with status 503"
+            assert view.problem == transcribed("503")
             leader.term += 1  # as a new leader, which knows only what is replicated
             tries = len(receiver.requests)
             view = await leader.until(lambda view: len(receiver.requests) > tries + 8 and view.behind_s)
@@ -142,9 +143,9 @@ async def test_records_that_are_refused_are_named_and_stop_no_others(tmp_path):
 @pytest.mark.parametrize(
     ("answer", "problem"),
     [
-        ((400, {}, b"which index?"), "it takes neither records nor a mark: status 400 (which index?)"),
-        ((401, {}, b""), "it answers with status 401"),
-        ((307, {"Location": "/else"}, b""), "it answers with a redirect"),
+        ((400, {}, b"which index?"), transcribed("400 (which index?)")),
+        ((401, {}, b""), transcribed("401")),
+        ((307, {"Location": "/else"}, b""), transcribed()),
     ],
 )
 async def test_a_receiver_that_takes_nothing_loses_nothing(tmp_path, answer, problem):
@@ -153,7 +154,7 @@ async def test_a_receiver_that_takes_nothing_loses_nothing(tmp_path, answer, pro
         async with leading(tmp_path) as leader:
             await leader.put(at(receiver))
             await leader.make(50)
-            assert (await leader.until(lambda view: view.state == "down")).problem.startswith(problem)
+            assert (await leader.until(lambda view: view.state == "down")).problem == problem
             receiver.judge = lambda bodies: None
             assert (await leader.until_confirmed()).refused_total == 0
             assert sorted(receiver.numbers()) == span(1, leader.head)
@@ -213,7 +214,7 @@ async def test_a_silent_receiver_is_named_and_a_slow_one_gets_smaller_requests(t
                 await leader.put(at(receiver))
                 head = await leader.make(600)
                 view = await leader.until(lambda view: view.state == "down")
-                assert (view.problem, view.confirmed_up_to) == ("it has not answered for 0.3 s", 0)
+                assert (view.problem, view.confirmed_up_to) == (transcribed("0.3 s"), 0)
                 assert view.behind >= head
                 receiver.judge = lambda bodies: end.wait() and (500, {}, b"") if len(bodies) > 400 else None
                 await leader.until_confirmed()
@@ -288,7 +289,7 @@ async def test_what_is_gone_is_named_and_an_archive_that_is_away_holds_up_nothin
             new = await leader.make(1)
             view = await leader.until(lambda view: view.up_to == new and view.problem)
             assert (view.state, view.owed) == ("up", ((1, 50),))
-            assert view.problem == "its backlog cannot be read: the archive does not answer"
+            assert view.problem == transcribed("answer")
             is_away = False
             await leader.put(at(receiver))
             await leader.until_confirmed()
@@ -328,7 +329,7 @@ async def test_before_a_drill_changes_the_leader_what_was_sent_is_recorded_and_n
             await leader.put(at(receiver))
             head = await leader.make(3)
             await leader.until(lambda view: view.confirmed_up_to == head)
-            assert leader.streamer.sends() == "the audit stream siem"
+            assert leader.streamer.sends() == transcribed("siem")
             regions = leader.engine.state.regions
             drill = regions.put_drill(Drill(1, "eu", 10.0, "ann", 0.0, "n1", (), (), writes="ending"))
             await leader.until(lambda view: not leader.streamer.sends())

@@ -13,6 +13,7 @@ from node.coordinator.state.versions import version_of
 from node.features.audit_streams import state
 from node.features.audit_streams.progress import Progress, owed_max
 from node.features.audit_streams.state import STREAMS, DeleteStream, MoveStream, NoteStream, PutStream, Spec
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 
 
@@ -28,12 +29,12 @@ def refusal(machine, command):
 def test_the_cluster_has_16_a_tenant_4_and_all_tenants_128():
     machine = Machine()
     assert not any(refusal(machine, put(f"s{n}")) for n in range(16))
-    assert "the cluster has 16" in refusal(machine, put())
+    assert refusal(machine, put()) == transcribed("16")
     assert not any(refusal(machine, put(f"s{n}", "shop")) for n in range(4))
-    assert "this tenant has 4" in refusal(machine, put(owner="shop"))
+    assert refusal(machine, put(owner="shop")) == transcribed("4")
     assert not refusal(machine, put("s0", "shop")), "one that is there may be changed"
     assert not any(refusal(machine, put(owner=f"t{n}")) for n in range(state.of_tenants_max - 4))
-    assert "all tenants together" in refusal(machine, put(owner="last"))
+    assert refusal(machine, put(owner="last")) == transcribed()
 
 
 def test_a_change_keeps_the_place_and_a_late_move_reaches_no_stream_that_began_again():

@@ -17,6 +17,7 @@ from node.features.backup.restore import restore_backup
 from node.features.backup.writing import write_backup
 from node.values.references import CHUNK_BYTES, manifest_of
 from tests.payload_rig import PayloadNode, three_voters, value
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 
@@ -58,7 +59,7 @@ async def test_a_node_that_lacks_a_payload_makes_no_backup(tmp_path: Path) -> No
         await leader.stop_copying()
         await leader.payloads.keep(value(1.5, 1), tenant="default")  # time has gone on since the first
         leader.payloads.store.delete(manifest_of([value(2.5)[:CHUNK_BYTES]]).chunks[0])
-        with pytest.raises(Unavailable, match="every payload"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await back_up(leader.coordinator, tmp_path / "backup")
 
 

@@ -13,6 +13,7 @@ from raft.files import DataDirectoryLocked, DirectoryLock
 from raft.offline import OfflineLog
 from raft.storage_api import Config
 from tests.features.backup.test_backup import node, settled
+from tests.transcripts import transcribed
 from tests.unit.raft.test_offline import add_config
 
 
@@ -99,14 +100,14 @@ async def test_a_look_changes_nothing(tmp_path):
 
 
 async def test_what_is_refused(tmp_path):
-    with pytest.raises(RecoverRefused, match="a worker keeps none"):
+    with pytest.raises(RecoverRefused, check=transcribed()):
         recover_single(tmp_path)
     assert list(tmp_path.iterdir()) == []
-    with pytest.raises(RecoverRefused, match="not a directory"):
+    with pytest.raises(RecoverRefused, check=transcribed()):
         recover_single(tmp_path / "missing")
     async with node(tmp_path / "alone"):
         pass
-    with pytest.raises(RecoverRefused, match="only member"):
+    with pytest.raises(RecoverRefused, check=transcribed()):
         await asyncio.to_thread(recover_single, tmp_path / "alone")
     ids = await lost_cluster(tmp_path / "lost")
     lock = DirectoryLock(tmp_path / "lost")
@@ -114,7 +115,7 @@ async def test_what_is_refused(tmp_path):
         await asyncio.to_thread(recover_single, tmp_path / "lost")
     lock.release()
     add_config(tmp_path / "lost", Config({"x": "", "y": ""}, {ids["me"]: ""}))
-    with pytest.raises(RecoverRefused, match="learner"):
+    with pytest.raises(RecoverRefused, check=transcribed()):
         await asyncio.to_thread(recover_single, tmp_path / "lost")
     assert (tmp_path / "lost" / "security").exists(), "a refusal changes nothing"
 

@@ -18,6 +18,7 @@ from node.features.breakpoints.state import ExtendBreakpoint
 from tests.features.breakpoints.holding import Holding, post
 from tests.features.migrations.play import ALONE, LETTER, TENANT, delay, signal, value
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.messages import BREAKPOINT, SegmentResult, Wait, try_of
 
@@ -294,11 +295,11 @@ async def test_an_input_is_refused_where_no_single_value_feeds_the_step(holding)
     play.add("a")
     play.add("join")
     await play.begin()
-    assert "no value of another step" in (await play.go_on(input=1)).message
-    assert "these are: a" in (await play.go_on(step="join")).message
+    assert (await play.go_on(input=1)).message == transcribed()
+    assert (await play.go_on(step="join")).message == transcribed()
     await play.go_on(key="k")
     await play.go_on(key="k")
-    assert "several steps" in (await play.go_on(input=1)).message
+    assert (await play.go_on(input=1)).message == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -333,9 +334,9 @@ async def test_no_step_that_leads_to_an_approval_or_past_it_is_steered(holding, 
     play.add("other")
     await play.begin()
     number = play.state.definitions[play.x().plan].plan.step_ids.index
-    with pytest.raises(Conflict, match="past an approval at step boss"):
+    with pytest.raises(Conflict, check=transcribed("boss")):
         check_none_ahead(play.state, play.x(), number("big"))
-    with pytest.raises(Conflict, match="an approval is to decide"):
+    with pytest.raises(Conflict, check=transcribed()):
         check_skip(play.state, play.x(), number("big"), ())
     check_none_ahead(play.state, play.x(), number("other"))
     check_skip(play.state, play.x(), number("other"), ())
@@ -358,7 +359,7 @@ async def test_an_input_reaches_approvals_in_a_child_behind_its_loop_and_behind_
     id = play.add(held, workflow=workflow)
     await play.begin(items=[1])
     [x] = map(play.x, play.state.breakpoints.holding[TENANT, id])
-    with pytest.raises(Conflict, match="past an approval at step boss"):
+    with pytest.raises(Conflict, check=transcribed("boss")):
         check_none_ahead(play.state, x, play.state.definitions[x.plan].plan.step_ids.index(held))
 
 
@@ -373,11 +374,11 @@ async def test_what_would_start_an_approval_is_not_skipped_while_held_nor_paused
     play.add(steps[0]["id"])
     await play.begin(items=[1])
     number = play.state.definitions[play.x().plan].plan.step_ids.index(steps[0]["id"])
-    with pytest.raises(Conflict, match="may ask for an approval"):
+    with pytest.raises(Conflict, check=transcribed()):
         check_skip(play.state, play.x(), number, ())
     play.do(c.Pause("x", "ann", "", ""))
     await play.go_on()
-    with pytest.raises(Conflict, match="may ask for an approval"):
+    with pytest.raises(Conflict, check=transcribed()):
         check_skip(play.state, play.x(), number, ())
     play.do(c.Resume("x", "ann", "", ""))
     await play.rest()

@@ -14,6 +14,7 @@ from tests.features.bundles.jobs import Bulk
 from tests.features.moments.probes import Probe
 from tests.level2_rig import level2
 from tests.marks_rig import step
+from tests.transcripts import transcribed
 
 ADA = "ada admins"
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
@@ -29,7 +30,7 @@ async def test_exports_leave_a_process_to_moments_also_when_who_asked_for_one_ha
         first, *others = [asyncio.create_task(replays.ask(Bulk(a, str(began), str(ends)))) for _ in range(4)]
         while not began.exists():
             await asyncio.sleep(0.01)
-        with pytest.raises(Overloaded, match="other executions are being exported"):
+        with pytest.raises(Overloaded, check=transcribed()):
             await replays.ask(Bulk(a, str(began), str(ends)))
         first.cancel()
         await asyncio.wait([first])
@@ -50,5 +51,5 @@ async def test_the_route_says_so_without_asking_a_leader_that_may_not_know_the_q
     async with deciding(tmp_path, level=16) as node:
         _, started = await ask(node, ADA, "POST", "/v1/executions", {"workflow": SUM | {"language": 2}})
         status, problem = await ask(node, ADA, "GET", f"/v1/executions/{started['id']}/bundle")
-        assert (status, "feature level 17 of the cluster on: upgrade" in problem["detail"]) == (409, True)
+        assert (status, problem["detail"]) == (409, transcribed("17"))
         assert (await ask(node, ADA, "GET", f"/v1/executions/{'0' * 26}/bundle"))[0] == 404

@@ -8,6 +8,7 @@ from node.errors import Conflict, Unavailable
 from node.features.checks.obstacles import Obstacles
 from node.features.checks.questions import Situation, Taker
 from tests.level2_rig import level2
+from tests.transcripts import transcribed
 from workflow.payload import load
 from workflow.plan import compile_plan
 
@@ -29,5 +30,5 @@ async def test_a_title_of_an_input_waits_for_the_feature_level() -> None:
     assert [found.code for found in said.unchecked] == ["earlier_release"]
     async with level2(level=5) as it:
         for attempt in (it.start(TITLED), it.register("titled", TITLED)):
-            with pytest.raises((Conflict, Unavailable), match=r"an input has `title`; .* feature level 6"):
+            with pytest.raises((Conflict, Unavailable), check=transcribed("title", "6")):
                 await attempt

@@ -12,6 +12,7 @@ from node.worker.means import ClientMeans, Means
 from tests.described_packages import acme, querying
 from tests.features.checks.test_feature_level import TITLED
 from tests.features.trials.drawings import drawing
+from tests.transcripts import transcribed
 from workflow.payload import load
 from workflow.plan import compile_plan
 
@@ -34,7 +35,7 @@ def said(flow: Any, *means: Means, names_nodes: bool = True, **more: Any) -> lis
 
 def test_a_level_that_all_speak_is_waited_for() -> None:
     [(code, _, text)] = said(TITLED, Means(), level=5)
-    assert (code, text.endswith("The cluster takes it up in a moment.")) == ("feature_level", True)
+    assert (code, text) == ("feature_level", transcribed())
 
 
 def test_a_python_step_behind_walls_needs_one_node_that_has_them() -> None:
@@ -42,7 +43,7 @@ def test_a_python_step_behind_walls_needs_one_node_that_has_them() -> None:
     bare = Means(step_types={"own": "read"}, why_no_walls="bwrap is not installed")
     [(code, place, text)] = said(flow, bare, has_walls=True)
     assert (code, place) == ("no_walls", "nodes[0].type")
-    assert "none on node n0: bwrap is not installed" in text
+    assert text == transcribed("n0", "bwrap")
     assert said(flow, bare) == said(drawing({"a": "1"}), bare, has_walls=True) == []
     assert said(flow, Means(), Means(step_types={"own": "read"}, has_walls=True), has_walls=True) == []
 
@@ -50,8 +51,8 @@ def test_a_python_step_behind_walls_needs_one_node_that_has_them() -> None:
 def test_the_default_queue_is_spoken_of_once_and_at_no_step() -> None:
     flow = drawing({"a": "1", "b": "2", "c": "3"}, "a>b a>c")
     assert said(flow, Means(), takers=[], paused_queues=["default"]) == [
-        ("queue_paused", "", "the queue default is paused. `thaiyyal-node queues resume default` lets it go on."),
-        ("no_worker", "", "no live worker takes the queue default. Start one with `--queues default`."),
+        ("queue_paused", "", transcribed('default')),
+        ("no_worker", "", transcribed('default')),
     ]  # fmt: skip
 
 
@@ -69,7 +70,7 @@ def test_many_nodes_that_lack_the_same_are_one_obstacle(names_nodes: bool, where
     flow = drawing({"a": ("parse", {"input_type": "EXCEL"})})
     [(code, place, text)] = said(flow, Means(extras=("excel",)), *[Means()] * 5, names_nodes=names_nodes)
     assert (code, place) == ("extra_missing", "nodes[0].data.input_type")
-    assert f"not installed on {where} (of 6 that may get it)." in text
+    assert text == transcribed(where, "6")
 
 
 @pytest.mark.parametrize(
@@ -94,8 +95,8 @@ def test_a_client_is_unknown_or_has_a_secret_that_a_node_cannot_open() -> None:
         ("key_missing", "nodes[0].data.client"),
         ("http_client_unknown", "nodes[0].data.client"),
     ]
-    assert "the secret KEY cannot be opened on node n0 " in found[0][2]
-    assert found[1][2].endswith("Start with `--http-clients FILE` that has it.")
+    assert found[0][2] == transcribed("KEY", "n0")
+    assert found[1][2] == transcribed()
 
 
 def test_a_step_of_a_package_needs_its_connection_and_one_node_that_has_the_package() -> None:
@@ -105,10 +106,10 @@ def test_a_step_of_a_package_needs_its_connection_and_one_node_that_has_the_pack
 
     lacking = Taker("n1", None, {}, 0, lacks={"acme==1": "no build"})
     assert texts(takers=[lacking, Taker("n2", None, {}, 0)]) == ""
-    assert "not ready on node n1: no build" in texts(takers=[lacking])
-    assert "connections set shop --type acme" in texts(connections={})
-    assert "is of type http, not acme" in texts(connections={"shop": "http"})
-    assert "feature level 11" in texts(level=10)
+    assert texts(takers=[lacking]) == transcribed("n1", "build")
+    assert texts(connections={}) == transcribed("shop --type acme")
+    assert texts(connections={"shop": "http"}) == transcribed("http", "acme")
+    assert texts(level=10) == transcribed("11")
 
 
 def test_a_connection_of_type_http_is_a_client() -> None:

@@ -33,6 +33,7 @@ from node.features.compliance.tables import tables_of
 from node.features.rules.state import PutRules
 from node.rights.judge import UNNAMED
 from tests.features.erasure.rig import MovedClock
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import running
 
 MANUAL = Path(__file__).resolve().parents[3] / "docs/features/compliance.md"
@@ -229,9 +230,9 @@ async def test_records_that_are_gone_are_the_first_line_and_an_exception(leader,
 
     monkeypatch.setattr(leader.audit_log, "gone", gone)
     lacking, behind, whole = [await gathered(leader, day) for day in days[1:4]]
-    assert lacking.coverage.text == "The audit log does not cover the period: records 13 to 20 are gone."
+    assert lacking.coverage.text == transcribed("13", "20")
     assert lacking.findings["log-whole"].count == 1
-    assert "it begins on" in behind.coverage.text, "nobody knows that record 20 was before the period"
+    assert behind.coverage.text == transcribed(), "nobody knows that record 20 was before the period"
     assert (whole.coverage.is_whole, whole.coverage.first, whole.coverage.last) == (True, 31, 40)
 
 
@@ -259,7 +260,7 @@ async def test_the_days_that_a_restore_has_lost_are_not_covered(leader, tenant):
         for since in range(days[1].since, days[1].since + 6 * DAY_MS, DAY_MS)
     ]
     assert [each.coverage.is_whole for each in found] == [True, False, False, False, False, True]
-    assert "records may be missing before 4, where the cluster was restored" in found[2].coverage.text
+    assert found[2].coverage.text == transcribed("4")
     assert [case.record for case in found[2].findings["log-whole"].cases] == [4]
 
 
@@ -287,7 +288,7 @@ async def test_no_report_is_made_of_a_record_that_was_changed_on_the_disk(leader
     with closing(sqlite3.connect(tmp_path / "history.db")) as db, db:
         hidden = "CAST(replace(CAST(record AS TEXT), 'skipStep', 'listKeys') AS BLOB)"
         assert db.execute(f"UPDATE audit SET record = {hidden} WHERE number = 2").rowcount == 1
-    with pytest.raises(Conflict, match="record 2 "):
+    with pytest.raises(Conflict, check=transcribed("2")):
         await gathered(leader, day)
 
 
@@ -322,9 +323,7 @@ async def test_the_state_shows_an_earlier_master_key_and_a_ca_that_is_to_be_repl
     assert [case.what for case in found["one-master-key"].cases] == [
         "secret left is under the master key 6f6c6421"
     ]
-    assert [case.what for case in found["trust-replaced"].cases] == [
-        "the replacement of the CA is not finished"
-    ]
+    assert [case.what for case in found["trust-replaced"].cases] == [transcribed()]
 
 
 if __name__ == "__main__":

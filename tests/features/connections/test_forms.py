@@ -11,6 +11,7 @@ from node.features.connections import of_http
 from node.features.connections.forms import connection_bytes_max, filled
 from node.features.connections.reaching import Reaching, allowance
 from node.worker.hosts.terms import HostFailed, Opened
+from tests.transcripts import transcribed
 from workflow.steps.base import Settings
 
 TEXT, SECRET = {"type": "string"}, {"type": "string", "x-secret": True}
@@ -62,7 +63,7 @@ def test_a_change_that_leads_nowhere_else_keeps_the_other_fields(given):
     ],
 )
 def test_a_kept_secret_does_not_follow_a_change_of_where_it_leads(given):
-    assert "give it again" in refused(given)["password"]
+    assert refused(given)["password"] == transcribed()
     assert (
         "hush" not in filled("db", SCHEMA, given | {"password": "hush-hush"}, KNOWN, "2").connection.written
     )
@@ -75,19 +76,19 @@ def test_of_another_type_nothing_is_kept():
 @pytest.mark.parametrize(
     ("given", "field", "said"),
     [
-        ({"pasword": "hush-hush"}, "pasword", "password"),
-        ({"usr": None}, "usr", "no such field"),
-        ({"port": "many"}, "port", ""),
-        ({"password": "hush"}, "password", "6 characters"),
-        ({"password": ["hush-hush"]}, "password", "not what the field takes"),
-        ({"keys": "hush-hush"}, "keys", "not what the field takes"),
-        ({"password": ""}, "password", ""),
-        ({"host": "db://etl:hush-hush@db.test"}, "host", "holds a password"),
-        ({"user": "x" * connection_bytes_max}, "fields", "connection_bytes_max"),
+        ({"pasword": "hush-hush"}, "pasword", transcribed("password")),
+        ({"usr": None}, "usr", transcribed()),
+        ({"port": "many"}, "port", transcribed()),
+        ({"password": "hush"}, "password", transcribed("6")),
+        ({"password": ["hush-hush"]}, "password", transcribed()),
+        ({"keys": "hush-hush"}, "keys", transcribed()),
+        ({"password": ""}, "password", transcribed()),
+        ({"host": "db://etl:hush-hush@db.test"}, "host", transcribed()),
+        ({"user": "x" * connection_bytes_max}, "fields", transcribed("connection_bytes_max")),
     ],
 )
 def test_a_fault_is_told_at_its_field_without_a_secret(given, field, said):
-    assert said in refused(given)[field]
+    assert refused(given)[field] == said
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from node.coordinator.state.connections import Connection
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.vault import Vault, VaultLimits
 from node.features.connections import state
+from tests.transcripts import transcribed
 
 
 @pytest.fixture
@@ -33,7 +34,7 @@ def test_a_change_counts_once_and_only_in_the_place_of_what_it_was_made_of(vault
     put(vault)
     put(vault)
     apply(vault, state.AllowConnection("t", "a", ("/data",), (), "2"))
-    with pytest.raises(Refusal, match="somebody else"):
+    with pytest.raises(Refusal, check=transcribed()):
         put(vault, stamp="3", instead_of="1")
     put(vault, stamp="3", instead_of="2", credentials=None)
     assert vault.rows["t", "credentials", "a"].value == b"sealed"

@@ -22,6 +22,7 @@ from node.features.cost.budgets import state as budgets
 from node.features.cost.budgets.state import DeleteBudget, JudgeBudgets, LetGoHeld, PutBudget, Verdict
 from tests.features.migrations.play import ALONE, Play, value
 from tests.features.migrations.test_rule import chain as in_a_row
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, start, waits
 from tests.unit.coordinator.test_gate import begin, begun, limited
 from tests.unit.coordinator.test_revival import fork, revive
@@ -121,7 +122,7 @@ def test_a_refusal_names_the_limit_and_keeps_no_key_and_a_repetition_gets_its_fi
     assert m.do(start(PLAN, "2", key="k", digest=b"d")).answers == [Accepted("1", first, True)]
     [refused] = m.do(start(PLAN, "3", key="new")).answers
     assert (refused.code, refused.limit, refused.retry_after_s) == ("overloaded", "budget", 3600.0)
-    assert "cost budget default --day AMOUNT" in refused.message
+    assert refused.message == transcribed("--day AMOUNT")
     assert m.do(start(PLAN, "3"), after=MIDNIGHT - m.now - 20).answers[0].retry_after_s == 20
     assert (list(m.state.executions), len(m.state.dedupe)) == (["1"], 1)
 

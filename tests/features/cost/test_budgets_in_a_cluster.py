@@ -20,6 +20,7 @@ from node.features.cost.budgets.state import LetGoHeld, NoteBudgetStart
 from node.features.cost.budgets.watching import LOOK_S, Watching
 from node.features.cost.prices.state import SetPrices
 from tests.features.schedules.rig import TOLD, WORK, scheduled
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.rig import echo
 from workflow.messages import Usage
@@ -105,8 +106,8 @@ async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_thresh
         ]
         assert [x.status for x in c.ended if x.workflow_id == "told"] == ["completed"] * 2
         why = await c.cluster.coordinator.why(waiting[0])
-        assert "the budget default:day is used up: it is held until 2023-11-15 00:00:00 UTC" in why.text
-        assert why.to_change.endswith("thaiyyal-node cost budget default --day AMOUNT")
+        assert why.text == transcribed("default:day", "2023-11-15 00:00:00")
+        assert why.to_change == transcribed("--day AMOUNT")
         assert c.watching["v3"].figures()["budget_held"] == 3
         raised = await put(c, amount="10")
         assert (raised.budget.status, raised.budget.terms) == ("free", Terms("10", "hold", 0.8, "told"))

@@ -14,6 +14,7 @@ from node.errors import Conflict, Unavailable
 from node.features.migrations.bridge import bridge_of
 from tests.described_packages import acme, querying
 from tests.level2_rig import level2
+from tests.transcripts import Transcribed, transcribed
 from workflow.definition import LoadError
 from workflow.findings import findings
 from workflow.messages import Resources, Size
@@ -76,53 +77,55 @@ def test_what_is_left_out_has_its_default_and_the_schema_agrees(written: Any, si
 @pytest.mark.parametrize(
     ("written", "said"),
     [
-        ("big", "resources: must be an object"),
-        ({"cpu": 0}, "cpu: must be from 0.1 to"),
-        ({"cpu": -1}, "cpu: must be from 0.1 to"),
-        ({"cpu": True}, "cpu: must be a number of processors"),
-        ({"memory": "0GiB"}, "memory: must be from 64 MiB"),
-        ({"memory": "-3GiB"}, "memory: must be from 64 MiB"),
-        ({"memory": 3}, "memory: needs a unit"),
-        ({"memory": "3 gigs"}, "unknown unit 'gigs'"),
-        ({"memory": "3GiB", "memory_max": "1GiB"}, "memory_max: 1GiB is below memory, 3GiB"),
-        ({"gpu": 0}, "gpu: must be a whole number from 1"),
-        ({"gpu": 0.5}, "gpu: must be a whole number from 1"),
-        ({"GPU": 1}, "GPU: is no name"),
-        ({"slots": 1}, "slots: is no name"),
-        ({f"thing{at}": 1 for at in range(17)}, "too many countable things: 17"),
-        ({"memroy": "3GiB"}, "did you mean 'memory'?"),
-        ({"Memory": "3GiB"}, "did you mean 'memory'?"),
-        ({"memory_gb": 3}, "did you mean 'memory'?"),
-        ({"max_memory": "3GiB"}, "did you mean 'memory_max'?"),
-        ({"memoryMax": "3GiB"}, "did you mean 'memory_max'?"),
-        ({"cpus": 2}, "did you mean 'cpu'?"),
-        ({"num_cores": 2}, "did you mean 'cpu'?"),
+        ("big", transcribed("resources")),
+        ({"cpu": 0}, transcribed("cpu", "0.1")),
+        ({"cpu": -1}, transcribed("cpu", "0.1")),
+        ({"cpu": True}, transcribed("cpu")),
+        ({"memory": "0GiB"}, transcribed("memory", "64 MiB")),
+        ({"memory": "-3GiB"}, transcribed("memory", "64 MiB")),
+        ({"memory": 3}, transcribed("memory")),
+        ({"memory": "3 gigs"}, transcribed("gigs")),
+        ({"memory": "3GiB", "memory_max": "1GiB"}, transcribed("memory_max", "1GiB", "3GiB")),
+        ({"gpu": 0}, transcribed("gpu")),
+        ({"gpu": 0.5}, transcribed("gpu")),
+        ({"GPU": 1}, transcribed("GPU")),
+        ({"slots": 1}, transcribed("slots")),
+        ({f"thing{at}": 1 for at in range(17)}, transcribed("17")),
+        ({"memroy": "3GiB"}, transcribed("memory")),
+        ({"Memory": "3GiB"}, transcribed("memory")),
+        ({"memory_gb": 3}, transcribed("memory")),
+        ({"max_memory": "3GiB"}, transcribed("memory_max")),
+        ({"memoryMax": "3GiB"}, transcribed("memory_max")),
+        ({"cpus": 2}, transcribed("cpu")),
+        ({"num_cores": 2}, transcribed("cpu")),
     ],
 )
-def test_bad_sizes_and_slips_are_refused_with_their_place(written: Any, said: str, level: int) -> None:
+def test_bad_sizes_and_slips_are_refused_with_their_place(
+    written: Any, said: Transcribed, level: int
+) -> None:
     text = refusal(asking(written), level=level)
     assert text.startswith("nodes[0].policy")
-    assert said in text
+    assert text == said
 
 
 def test_resources_do_not_go_with_hedge() -> None:
-    assert "does not go with hedge" in refusal(asking({}, hedge=True))
+    assert refusal(asking({}, hedge=True)) == transcribed()
 
 
 @pytest.mark.parametrize(
     ("step", "level", "said"),
     [
-        (DELAY, 1, "delay steps only wait"),
-        (DELAY, 2, "delay steps only wait"),
-        ({"type": "for_each"}, 2, "for_each steps only wait"),
-        ({"type": "approval"}, 2, "approval steps only wait"),
-        ({"type": "sub_workflow", "data": {"workflow_id": "w"}}, 2, "sub_workflow steps only wait"),
-        ({"type": "analytics", "data": {"sql": "select 1"}}, 2, "analytics steps only wait"),
-        ({"type": "retry"}, 2, "retry steps only watch"),
+        (DELAY, 1, transcribed("delay")),
+        (DELAY, 2, transcribed("delay")),
+        ({"type": "for_each"}, 2, transcribed("for_each")),
+        ({"type": "approval"}, 2, transcribed()),
+        ({"type": "sub_workflow", "data": {"workflow_id": "w"}}, 2, transcribed("sub_workflow")),
+        ({"type": "analytics", "data": {"sql": "select 1"}}, 2, transcribed()),
+        ({"type": "retry"}, 2, transcribed()),
     ],
 )
-def test_steps_that_do_no_work_take_none(step: dict[str, Any], level: int, said: str) -> None:
-    assert said in refusal(NUMBER, asking({}, step, effect="pure"), level=level)
+def test_steps_that_do_no_work_take_none(step: dict[str, Any], level: int, said: Transcribed) -> None:
+    assert refusal(NUMBER, asking({}, step, effect="pure"), level=level) == said
 
 
 @pytest.mark.parametrize("level", [1, 2])
@@ -162,7 +165,7 @@ def test_memory_max_of_a_write_is_warned_of() -> None:
 def test_the_step_of_a_package_takes_none(level: int) -> None:
     flow = querying() | {"language": level}
     flow["nodes"][0]["policy"] = {"resources": {}}
-    with pytest.raises(LoadError, match="share the host of their package"):
+    with pytest.raises(LoadError, check=transcribed()):
         compile_plan(load(flow, packages={"acme==1": acme("1")}))
 
 
@@ -171,7 +174,7 @@ async def test_below_feature_level_14_it_is_neither_started_nor_registered(level
     flow = chain(asking({}), level=level)
     async with level2(level=13) as it:
         for attempt in (it.start(flow), it.register("sized", flow)):
-            with pytest.raises((Conflict, Unavailable), match=r"a step has `resources`; .*feature level 14"):
+            with pytest.raises((Conflict, Unavailable), check=transcribed("14")):
                 await attempt
         assert not it.engine.state.definitions
 

@@ -20,6 +20,7 @@ from node.features.cost.sizes.nodes import Node, Pool, advice_for
 from node.offer import Offer
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain
 from tests.unit.coordinator.test_scheduler import Nowhere
 from workflow.messages import Size
@@ -146,7 +147,7 @@ def test_the_node_that_the_largest_step_needs_is_named():
     pool.nodes[4] = Node("big", False, HAS | {"memory": 64.0})
     advice = advice_for(pool, replace(LIGHT, largest={"cpu": 1.0, "memory": 40.0}))
     assert advice.nodes == 3
-    assert advice.why[-1].endswith("for the largest steps big")
+    assert advice.why[-1] == transcribed("big")
 
 
 def test_there_is_no_advice_from_too_few_attempts_or_from_tables_that_lack_much():

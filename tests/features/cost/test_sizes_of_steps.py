@@ -11,6 +11,7 @@ from node.features.cost.sizes.inquiries import MeasureSteps
 from node.sizing.advice import Asked, advice_for, line_of, round_cpu, round_memory, written
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
+from tests.transcripts import transcribed
 from workflow.policy import parse_policy
 from workflow.resources import GIB, MIB
 
@@ -104,22 +105,22 @@ def test_the_last_hundredth_gets_memory_max_and_a_write_is_warned(tables):
     assert advised(tables, "rare_giant", BIG)[1] == {"cpu": 0.75, "memory": "1.25GiB", "memory_max": "7GiB"}
     _, resources, why = advised(tables, "rare_giant", BIG, writes=True)
     assert "memory_max" not in resources
-    assert "needed 6 GiB, and would fail" in why
+    assert why == transcribed("6 GiB")
 
 
 def test_too_few_attempts_give_no_advice_and_say_how_many_are_lacking(tables):
     verdict, resources, why = advised(tables, "few", BIG)
     assert (verdict, resources) == ("too_few", None)
     assert "99 of 100" in why
-    assert "1 of them ran out of memory" in why
+    assert why == transcribed()
 
 
 def test_attempts_that_ran_out_of_memory_count_as_more_than_their_limit(tables):
     _, resources, why = advised(tables, "starved", ASKS_3)
     assert resources["memory"] == "6GiB"
-    assert "more than 3 GiB: 2 of 100" in why
+    assert why == transcribed("3 GiB", "2", "100")
     assert advised(tables, "starved", ASKS_3 | {"memory": "16GiB"})[0] == "keep", "16 may be needed"
-    assert "more than 3 GiB: this `memory_max` lets it try" in advised(tables, "once_starved", ASKS_3)[2]
+    assert advised(tables, "once_starved", ASKS_3)[2] == transcribed("3 GiB")
     assert advised(tables, "once_starved", ASKS_3)[1] == {
         "cpu": 0.75,
         "memory": "1.25GiB",
@@ -130,14 +131,14 @@ def test_attempts_that_ran_out_of_memory_count_as_more_than_their_limit(tables):
 def test_one_that_was_given_more_and_completed_tells_how_much_was_needed(tables):
     _, resources, why = advised(tables, "doubled", ASKS_3 | {"memory_max": "12GiB"})
     assert resources == {"cpu": 0.75, "memory": "5GiB", "memory_max": "12GiB"}
-    assert "5 ran out of memory" in why
+    assert why == transcribed("5")
 
 
 def test_a_step_that_uses_all_of_its_processors_needs_more_unless_it_is_too_short_to_be_held(tables):
     _, resources, why = advised(tables, "throttled", BIG)
     assert resources["cpu"] == 4
-    assert "more than 2: 5 of 100" in why
-    assert "more than 1: 100 of 100" in advised(tables, "bound", BIG | {"cpu": 0.5})[2]
+    assert why == transcribed("2", "5", "100")
+    assert advised(tables, "bound", BIG | {"cpu": 0.5})[2] == transcribed("1", "100")
     assert advised(tables, "brief", BIG | {"cpu": 1})[1]["cpu"] == 0.25
 
 
@@ -148,9 +149,9 @@ def test_the_start_of_its_runner_is_spread_over_all_of_its_time_and_is_no_reason
 
 def test_without_resources_memory_is_that_of_a_shared_runner_or_not_known(tables):
     verdict, resources, why = advised(tables, "tiny", None)
-    assert (verdict, resources, "not measured" in why) == ("slot", None, True)
+    assert (verdict, resources, why) == ("slot", None, transcribed())
     verdict, _, why = advised(tables, "shared", None)
-    assert (verdict, "whole runner" in why) == ("slot", True)
+    assert (verdict, why) == ("slot", transcribed())
     assert advised(tables, "shared_big", None)[:2] == ("add", {"cpu": 0.75, "memory": "1.5GiB"})
     assert advised(tables, "shared_starved", None)[:2] == ("add", {"cpu": 0.75, "memory": "4GiB"})
 

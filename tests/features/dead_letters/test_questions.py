@@ -23,6 +23,7 @@ from node.features.dead_letters.questions import (
 from node.features.dead_letters.views import LetterFilter
 from node.values.references import Reference
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import MemoryLog, running
 from workflow import codec
@@ -88,7 +89,7 @@ async def test_a_dead_letter_is_listed_with_what_is_known_of_it(tmp_path):
         assert (letter.no_edit, letter.no_value) == ("", "")
         view = await rig.engine.get(execution_id, steps=True)
         assert view.status == "waiting"
-        assert view.steps[1].waits_for == "dead letter dl-1"
+        assert view.steps[1].waits_for == transcribed("dl-1")
         assert view.steps[1].error.message == "no stock of 7"
         assert rig.engine.stats()["dead_letters"]["by_queue"] == {"default": 1}
         assert rig.engine.count_without_next_step() == 0
@@ -205,8 +206,8 @@ async def test_an_edit_is_refused_with_its_reason_where_it_would_not_be_sound(tm
     plan = make_plan([Seg(effect="write", policy=policy)])
     async with running(tmp_path, {"plan": plan}, behave=lambda task: failed("s0")) as rig:
         await dead(rig)
-        assert "no value" in (await engine_of(rig.engine).ask(GetLetter("dl-1"))).no_edit
-        with pytest.raises(Conflict, match="no value of another step"):
+        assert (await engine_of(rig.engine).ask(GetLetter("dl-1"))).no_edit == transcribed()
+        with pytest.raises(Conflict, check=transcribed()):
             await change_one(engine_of(rig.engine).ask, "dl-1", "redrive", codec.encode(1.0))
         assert (await engine_of(rig.engine).ask(GetLetter("dl-1"))).id == "dl-1"
 

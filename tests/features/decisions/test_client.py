@@ -14,6 +14,7 @@ from aiohttp.test_utils import TestServer
 
 from node.errors import Unavailable
 from tests.decisions_rig import ONCE, Deciding, ask, deciding, token
+from tests.transcripts import transcribed
 from thaiyyal import NotDone, SyncClient, WaitsForAgreement, WhenHeld
 from thaiyyal.client import AnswerLost, ApiError, Client, RetrySettings
 from thaiyyal.decisions import Approval, signal_of
@@ -54,9 +55,7 @@ async def test_whatever_waits_for_others_says_so_with_what_it_waits_for(node: De
             art.start(workflow_id="payout"),
             art.run(workflow_id="payout"),
         ):
-            with pytest.raises(
-                WaitsForAgreement, match="workflow payout waits for 1 of finance: rq-"
-            ) as waits:
+            with pytest.raises(WaitsForAgreement, check=transcribed("payout", "finance", "rq-")) as waits:
                 await call
             found = await art.decisions.get(waits.value.request)
             assert (waits.value.waits_for, waits.value.thing) == (("1 of finance",), "workflow payout")
@@ -89,7 +88,7 @@ async def test_it_is_done_when_the_others_have_agreed(node: Deciding) -> None:
 async def test_what_is_refused_or_withdrawn_is_not_done(node: Deciding) -> None:
     async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
         refused = await fay.decisions.refuse(await held(art), comment="too much")
-        assert (refused.status, refused.outcome) == ("refused", "by jwt:fay: too much")
+        assert (refused.status, refused.outcome) == ("refused", transcribed("jwt:fay"))
         request = await held(art, "3")
         with pytest.raises(ApiError, match="forbidden"):
             await fay.decisions.withdraw(request)
@@ -171,7 +170,7 @@ async def test_a_long_answer_is_whole_although_the_cluster_keeps_a_part(node: De
 
 
 async def test_a_client_that_waits_is_told_of_a_no(node: Deciding) -> None:
-    with pytest.raises(NotDone, match=r"rq-1 was not done: refused by jwt:fay: so$"):
+    with pytest.raises(NotDone, check=transcribed("rq-1", "jwt:fay", "so")):
         await decided(node, lambda art: art.start(workflow_id="payout"), "refuse")
 
 
@@ -243,7 +242,7 @@ async def test_a_call_that_left_no_answer_is_not_taken_for_one_that_failed(
 ) -> None:
     monkeypatch.setattr("thaiyyal.decisions._answer_wait_s", 0.01)
     async with proxy(node, lambda path, status, body: (status, body | {"answer": None})) as address:
-        with pytest.raises(AnswerLost, match="rq-1 was done"):
+        with pytest.raises(AnswerLost, check=transcribed("rq-1")):
             await decided(node, lambda art: art.start(workflow_id="payout"), address=address)
 
 

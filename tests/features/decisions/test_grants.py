@@ -13,6 +13,7 @@ from node.errors import Forbidden
 from node.features.access.leader import Admitting
 from node.features.rules.background import CallRights
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.transcripts import transcribed
 
 
 @pytest.fixture
@@ -59,7 +60,7 @@ async def test_a_token_made_by_a_role_for_a_time_ends_with_it(node: Deciding) ->
     assert made.expires_at - made.created_at == pytest.approx(3600.0, abs=60.0)
     with (
         acting_as(Caller("jwt:ann", "default", "viewer", "jwt")),
-        pytest.raises(Forbidden, match="as viewer"),
+        pytest.raises(Forbidden, check=transcribed("viewer")),
     ):
         await admitting.create(ApiToken("4f1d", b"", "ci", "default", "admin", 0.0, 0.0), ttl_s=86_400.0)
 
@@ -111,7 +112,7 @@ async def test_who_is_admin_for_an_hour_makes_no_other_admin_who_could_make_it_l
     assert (await ask(node, "max finance", "POST", f"/v1/decisions/{waits['request']}/agree"))[0] == 403
     with (
         acting_as(Caller("jwt:max", "default", "viewer", "jwt")),
-        pytest.raises(Forbidden, match="for a time"),
+        pytest.raises(Forbidden, check=transcribed()),
     ):
         await Admitting(node.level2.engine).create(
             ApiToken("4f1c", b"", "me", "default", "admin", 0.0, 0.0), 60.0

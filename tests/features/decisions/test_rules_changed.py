@@ -10,6 +10,7 @@ import pytest
 
 from node.rights.rules import RulesInvalid, read
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.transcripts import transcribed
 
 RULES = """
 @id("payouts") @agree("1 of finance") @urgent("30m")
@@ -34,14 +35,14 @@ async def put(node: Deciding, who: str, text: str, where: str = "access") -> tup
 
 
 @pytest.mark.parametrize(
-    ("rule", "problem"),
+    "rule",
     [
-        ('@id("grants") forbid (principal, action, resource);', "built in"),
-        ('@agree("1 of finance") forbid (principal, action, resource);', "goes with @id"),
+        '@id("grants") forbid (principal, action, resource);',
+        '@agree("1 of finance") forbid (principal, action, resource);',
     ],
 )
-def test_a_rule_that_people_agree_for_has_a_name_of_its_own(rule: str, problem: str) -> None:
-    with pytest.raises(RulesInvalid, match=problem):
+def test_a_rule_that_people_agree_for_has_a_name_of_its_own(rule: str) -> None:
+    with pytest.raises(RulesInvalid, check=transcribed()):
         read(rule)
 
 
@@ -71,7 +72,7 @@ async def test_who_agreed_to_less_than_a_rule_asks_for_now_has_agreed_to_nothing
     assert (await ask(node, "fay finance", "POST", f"/v1/decisions/{change['request']}/agree"))[0] == 200
     agreed = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert agreed[1]["status"] == "void", agreed
-    assert "payouts asks for 2 of finance by now" in agreed[1]["outcome"]
+    assert agreed[1]["outcome"] == transcribed("payouts", "2", "finance")
 
 
 async def test_rules_of_all_tenants_that_were_changed_meanwhile_stay(node: Deciding) -> None:

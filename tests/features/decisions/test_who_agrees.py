@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.transcripts import transcribed
 
 RULES = """
 @id("pairs") @agree("2 of finance")
@@ -35,7 +36,7 @@ async def held(node: Deciding, who: str) -> str:
 async def test_a_token_with_the_name_of_a_group_is_not_in_it(node: Deciding) -> None:
     path = await held(node, "art authors")
     status, refused = await ask(node, "finance admins-inside", "POST", f"{path}/agree")
-    assert (status, refused["detail"]) == (403, "this is for finance")
+    assert (status, refused["detail"]) == (403, transcribed("finance"))
 
 
 async def test_who_has_left_the_group_does_not_count(node: Deciding) -> None:
@@ -52,7 +53,7 @@ async def test_who_may_make_tokens_counts_once_whatever_they_are_called(node: De
     assert (await ask(node, "ada admins", "POST", f"{path}/agree"))[1]["status"] == "waiting"
     status, refused = await ask(node, "another admins-inside", "POST", f"{path}/agree")
     assert status == 403
-    assert "jwt:ada has agreed, and could be you" in refused["detail"]
+    assert refused["detail"] == transcribed("jwt:ada")
     assert (await ask(node, "bob admins", "POST", f"{path}/agree"))[1]["status"] == "done"
 
 
@@ -83,7 +84,7 @@ async def test_who_is_kept_out_by_a_rule_agrees_to_nothing(node: Deciding) -> No
     assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": RULES + wall}))[0] == 200
     for method, target in (("GET", "/v1/decisions"), ("GET", path), ("POST", f"{path}/agree")):
         status, refused = await ask(node, "con finance-contractors", method, target)
-        assert (status, "rule office forbids it" in refused["detail"]) == (403, True)
+        assert (status, refused["detail"]) == (403, transcribed("office"))
     assert (await ask(node, "con finance-contractors", "GET", "/v1/whoami"))[0] == 200
 
 

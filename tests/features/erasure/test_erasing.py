@@ -25,6 +25,7 @@ from node.features.erasure.rows import ERASURES, OPEN, SCRUBS
 from node.identity.identity import found_cluster
 from node.identity.seals import SealInvalid
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, waits
+from tests.transcripts import transcribed
 
 
 async def test_erasures_of_a_day_share_a_scrub_and_keep_no_digest(office):
@@ -210,7 +211,7 @@ async def test_a_scrub_that_fails_is_told_of_and_tried_less_often(office, monkey
         assert "scrub" not in eraser._due()
         office.wait(2)
     [wait] = (await office.step())["waits_for"]
-    assert (wait["kind"], wait["text"]) == ("disk", "the scrub on n1: free some space")
+    assert (wait["kind"], wait["text"]) == ("disk", transcribed("n1", "free some space"))
 
 
 async def test_a_learner_is_not_taken_for_a_node_without_keys(office):

@@ -15,6 +15,7 @@ from node.features.erasure.held_payloads import find_payloads
 from node.features.erasure.rows import ERASURES, SCRUBS
 from node.values.references import Manifest
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, in_office, waits
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import failed
 from tests.unit.coordinator.rig import MemoryLog
 
@@ -113,7 +114,7 @@ async def test_a_hold_stops_purges_and_lets_go(office, kind):
     for each in held, other:
         await office.end(each, failed("s0", "no", retryable=False))
     await hold(office, kind, held)
-    with pytest.raises(Conflict, match="under a hold"):
+    with pytest.raises(Conflict, check=transcribed()):
         await office.do(core.PurgeLetters([1]))
     assert await office.do(core.PurgeLetters([1, 2])) == [2]
     office.wait(31 * DAY)
@@ -209,7 +210,7 @@ async def test_holds_and_classes_are_bounded_and_of_their_tenant(office):
     for _ in range(2):
         await office.hold("case", subject=ANN)
         await keep(office, "salary", 1)
-    with pytest.raises(Conflict, match="for something else"):
+    with pytest.raises(Conflict, check=transcribed()):
         await office.hold("case", subject=BOB)
     with pytest.raises(Conflict, match="holds_max"):
         await office.hold("more", subject=BOB)

@@ -23,6 +23,7 @@ from tests.decisions_rig import ask, deciding
 from tests.features.forks.test_every_event import IS_SOAK, generated, moody
 from tests.features.forks.test_keeping import ORDER, ordered
 from tests.features.forks.world import World, calc, flow
+from tests.transcripts import transcribed
 
 ADA, EVE = "ada admins", "eve admins contractors"
 KEY = "default", "", "day"
@@ -87,7 +88,7 @@ def test_a_recording_that_has_ended_early_is_forked_as_far_as_it_reaches_and_lat
     origin = ordered(world)
     del world.witness.moved[world.executions[origin].recording][4:]
     last = world.witness.timeline(origin).last
-    with pytest.raises(NotRecorded, match=f"reaches to event {last}"):
+    with pytest.raises(NotRecorded, check=transcribed(last)):
         world.make(origin, last + 1)
     fork, forecast = world.fork(origin, last)
     assert world.end(fork) == world.end(origin)
@@ -98,7 +99,7 @@ def test_the_refusal_says_that_the_definition_is_gone():
     world = World()
     x, definition = world.witness.latest[world.executions[ordered(world)].recording]
     world.witness.latest[x.recording] = x, replace(definition, payload=b"")
-    with pytest.raises(Conflict, match=r"definition of execution x0 is not kept any more"):
+    with pytest.raises(Conflict, check=transcribed("x0")):
         world.make(x.id, 3, workflow=ORDER)
 
 
@@ -113,7 +114,7 @@ async def test_a_fork_waits_for_an_agreement_and_its_dry_run_does_not(tmp_path):
         path = await forking(node)
         await ask(node, ADA, "PUT", "/v1/access/rules", {"text": f'@id("two") @agree("1 of finance") {rule}'})
         status, forecast = await ask(node, EVE, "POST", path, {"at": 2, "dry_run": True})
-        assert (status, forecast["lines"]) == (200, ["keeps no result", "runs one"])
+        assert (status, forecast["lines"]) == (200, [transcribed(), "runs one"])
         assert "waits_for" in (await ask(node, EVE, "POST", path, {"at": 2}))[1]
         assert node.level2.engine.state.accepted == 1
 
@@ -123,7 +124,7 @@ async def test_what_older_members_would_pass_over_waits_for_their_upgrade(tmp_pa
         path = await forking(node)
         for body in ({"at": 2}, {"from_step": "one", "paused": True}, {"from_step": "one", "dry_run": True}):
             status, problem = await ask(node, ADA, "POST", path, body)
-            assert (status, "feature level 15" in problem["detail"]) == (409, True)
+            assert (status, problem["detail"]) == (409, transcribed("15"))
         assert (await ask(node, ADA, "POST", path, {"from_step": "one"}))[0] < 300
 
 

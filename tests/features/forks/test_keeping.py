@@ -6,6 +6,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.state import Gate, encode_execution
 from node.errors import Conflict, NotFound
 from tests.features.forks.world import World, calc, encoded, flow, names, post, step, with_step
+from tests.transcripts import transcribed
 
 ORDER = flow(
     [
@@ -42,9 +43,14 @@ def test_other_inputs_count_from_the_event_on_and_the_forecast_says_who_has_read
     }
     events = [world.event(origin, "step_completed", name) for name in ("basket[3]", "charge")]
     assert forecast.lines == [
-        "keeps 5 results, of which discount[0] and discount[1] have read the old voucher",
-        "runs discount[2], basket[3], discount[3], each, total, charge · basket[3] and charge are writes that the "
-        f"origin has sent too (events {events[0]}, {events[1]})",
+        transcribed("5", "discount[0]", "discount[1]", "voucher"),
+        transcribed(
+            "discount[2], basket[3], discount[3], each, total, charge · basket[3]",
+            "charge",
+            "events",
+            events[0],
+            events[1],
+        ),
     ]
 
 
@@ -71,7 +77,7 @@ def test_the_place_on_the_canvas_a_label_and_a_policy_make_no_difference():
         ORDER, post("charge", label="Pay", policy={"timeout_s": 5}) | {"position": {"x": 1, "y": 2}}
     )
     fork, forecast = world.fork(origin, last(world, origin), workflow=moved)
-    assert (world.executions[fork].status, forecast.lines[1]) == ("completed", "runs nothing")
+    assert (world.executions[fork].status, forecast.lines[1]) == ("completed", transcribed())
 
 
 @pytest.mark.parametrize("at", ["step_started", "execution_completed"])
@@ -87,9 +93,9 @@ def test_a_result_is_given_in_a_round(at):
 def test_no_result_is_given_to_a_step_that_is_not_reached():
     world = World()
     origin = ordered(world)
-    with pytest.raises(Conflict, match=r"discount\[3\] cannot be given a result"):
+    with pytest.raises(Conflict, check=transcribed("discount[3]")):
         world.make(origin, world.event(origin, "step_started", "discount[2]"), results={"discount[3]": 0})
-    with pytest.raises(NotFound, match="has the events 1 to"):
+    with pytest.raises(NotFound, check=transcribed()):
         world.make(origin, 999)
 
 
@@ -181,7 +187,7 @@ def test_a_change_of_shared_state_that_was_not_kept_is_computed_again_and_never_
     assert (world.end(fork)[2]["two"]["value"], world.sent_by(fork)) == (2, [])
 
     short = world.run(world.start(flow(COUNTING[:3]), {"by": 2}))
-    with pytest.raises(Conflict, match="would run tell again: fork from an event before keep"):
+    with pytest.raises(Conflict, check=transcribed("tell", "keep")):
         world.make(short, last(world, short), workflow=flow(COUNTING))
 
 

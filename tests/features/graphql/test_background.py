@@ -16,6 +16,7 @@ from node.features.graphql import background
 from node.features.graphql.background import Resolvers
 from node.graphql.messages import Job
 from tests.features.graphql.hands import process_of
+from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import openapi
 from tests.waiting import until
 
@@ -54,13 +55,13 @@ async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_sile
     assert await ask(resolvers)
     os.kill(process_of(HERE), signal.SIGSTOP)
     monkeypatch.setattr(background, "SILENT_S_MAX", 0.05)
-    with pytest.raises(Unavailable, match="has ended"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers)
     await wait_gone()
 
 
 async def test_a_process_that_does_not_start_is_told_as_that(resolvers, monkeypatch, capfd) -> None:
     monkeypatch.setattr(background, "_PAUSE_S", 0.0)
-    with pytest.raises(Unavailable, match="does not start"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers, b"{}")
     assert "KeyError" in capfd.readouterr().err

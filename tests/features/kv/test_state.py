@@ -21,6 +21,7 @@ from node.features.kv.state import CHANGES, VALUES, KvEntry, KvName
 from node.features.kv.state import DeleteKv as DeleteValue
 from node.features.kv.state import PutKv as PutValue
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.rig import running
 
@@ -155,7 +156,7 @@ async def test_the_leader_answers_what_is_there_and_what_was_asked(tmp_path: Pat
         ask = engine_of(rig.engine).ask
         first = await ask(PutKv("t", "k", b"\x01", 0))
         assert await ask(GetKv("t", "k")) == first
-        with pytest.raises(Conflict, match="revision 1"):
+        with pytest.raises(Conflict, check=transcribed("1")):
             await ask(PutKv("t", "k", b"\x02", 0))
         await ask(DeleteKv("t", "k", first.revision))
         with pytest.raises(NotFound):

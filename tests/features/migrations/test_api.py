@@ -14,6 +14,7 @@ from node.features.migrations.state import PROGRESS
 from tests.decisions_rig import ask, deciding
 from tests.features.migrations.play import LETTER, signal, value
 from tests.marked import flow
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.client import ApiError, Start
 
@@ -119,7 +120,7 @@ async def test_a_release_counts_no_execution_that_has_moved(node, client):
         await author.releases.rollback("w")
         await author.releases.release("w", version=3, steps=[50, 100])
     ids = [each.id for each in await client.batch([Start(workflow_id="w")] * 20)]
-    with pytest.raises(ApiError, match="points to versions 2 and 3"):
+    with pytest.raises(ApiError, check=transcribed("2", "3")):
         await client.migrations.start("w", executions=ids, to="live")
     await until(lambda: not any(x.active for x in live(node)))
     await migrated(client, from_version=3, to=2)
@@ -137,7 +138,7 @@ async def test_a_hundred_are_held_at_once_and_a_stop_lets_them_go(node, client):
     await running_for_ever(node, client, 110)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: sum(x.is_migrating for x in live(node)) >= 100)
-    with pytest.raises(ApiError, match=f"{begun.id} of w runs"):
+    with pytest.raises(ApiError, check=transcribed(begun.id, "w")):
         await client.migrations.start("w", from_version=1, to=3)
     assert "is to migrate" in str(await client.why(live(node)[0].id))
     assert (await client.migrations.get("w", begun.id)).held == 100
@@ -160,7 +161,7 @@ async def test_a_migration_whose_version_is_deleted_stops_and_lets_go(node, clie
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
     await node.level2.engine.delete_workflow("w")
-    assert (await client.migrations.wait("w", begun.id)).outcome == "version 2 was deleted"
+    assert (await client.migrations.wait("w", begun.id)).outcome == transcribed("2")
     await until(lambda: not live(node)[0].is_migrating)
 
 
@@ -232,4 +233,4 @@ async def test_where_a_rule_asks_for_an_agreement_only_the_dry_run_goes_without(
 async def test_nothing_migrates_before_all_members_speak_the_level(tmp_path):
     async with deciding(tmp_path, level=9) as node:
         status, problem = await ask(node, "olga operators", "POST", PATH, ALL)
-    assert (status, "feature level 10" in problem["detail"]) == (409, True)
+    assert (status, problem["detail"]) == (409, transcribed("10"))

@@ -20,6 +20,7 @@ from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLar
 from tests.features.moments.probes import Fail, Linger, Probe
 from tests.level2_rig import Level2, level2
 from tests.marks_rig import step
+from tests.transcripts import transcribed
 from workflow import codec
 
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
@@ -87,7 +88,7 @@ async def test_a_job_that_fails_says_how_and_the_next_one_is_answered(
     assert places_of(from_wire(to_wire(raised.value))) == {"last_event": 4, "exact_until": 5}
     with pytest.raises(TooLarge, match="memory_bytes_max"):
         await replays.ask(Fail(id, "memory"))
-    with pytest.raises(ThaiyyalError, match="the leader's log says where"):
+    with pytest.raises(ThaiyyalError, check=transcribed()):
         await replays.ask(Fail(id, "fault"))
     [fault] = [each.trace for each in caplog.records if getattr(each, "event", "") == "moments.fault"]
     assert fault.endswith("KeyError")
@@ -118,14 +119,14 @@ async def test_a_slow_timeline_goes_on_a_slow_job_is_killed_and_a_third_at_once_
     )
 
     monkeypatch.setattr(limits, "job_s_max", 0.6)
-    with pytest.raises(Overloaded, match="that goes on, so ask again"):
+    with pytest.raises(Overloaded, check=transcribed()):
         await replays.ask(Probe(slow, timeline_s=1.0))
     monkeypatch.setattr(limits, "job_s_max", 10.0)
     again = await replays.ask(Probe(slow, timeline_s=60))
     assert again.last > 0
 
     monkeypatch.setattr(limits, "job_s_max", 0.3)
-    with pytest.raises(TooLarge, match=r"within 0.3 s \(job_s_max\)"):
+    with pytest.raises(TooLarge, check=transcribed("0.3 s")):
         await replays.ask(Probe(slow, own_s=60))
     with pytest.raises(ProcessLookupError):
         os.kill(again.pid, 0)
@@ -156,6 +157,6 @@ async def test_a_job_waits_for_the_process_that_has_just_computed_its_costly_tim
 
 async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
     async with level2(level=14) as bench:
-        with pytest.raises(NotRecorded, match="feature level 15"):
+        with pytest.raises(NotRecorded, check=transcribed("15")):
             await bench.engine.replays.ask(Probe((await bench.run(SUM)).id))
         assert bench.engine.replays.figures()["processes"] == 0

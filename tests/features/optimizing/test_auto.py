@@ -8,6 +8,7 @@ from node.coordinator.state.api_tokens import ApiToken
 from tests.decisions_rig import ask
 from tests.features.optimizing.trying_rig import WRITE, found, order, trying
 from tests.releases_rig import refused
+from tests.transcripts import transcribed
 
 DAY = 86_400
 
@@ -80,7 +81,7 @@ async def test_it_is_refused_for_a_workflow_from_a_folder_and_goes_off_when_one_
     await rig.settle()
     assert (rig.book.auto, rig.book.trying) == (None, None)
     assert "--patch" in await refused(rig.calls.set_auto("order", True), "conflict")
-    assert "`workflows apply` stops" in (await rig.try_out(1))["warnings"][-1]
+    assert (await rig.try_out(1))["warnings"][-1] == transcribed()
 
 
 @pytest.mark.parametrize(

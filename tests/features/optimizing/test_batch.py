@@ -11,6 +11,7 @@ from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
 from tests.seeds import some
+from tests.transcripts import transcribed
 
 DOUBLE = formula("one", "item.n * 2 + index")
 ROWS = [{"n": 1, "to": None}, {"n": 2.5, "to": ["x", {"y": True}]}, {"n": 10**20, "to": "Ann"}]
@@ -115,7 +116,7 @@ def waiting(queued_s=0.02, **of_b):
 async def test_steps_that_only_policies_keep_apart_become_one_task():
     payload = row_of({"timeout_s": 5, "retry": {}})
     [found] = found_in(payload, waiting())
-    assert found.title == "a, b, c, d: one task instead of 4"
+    assert found.title == transcribed("a, b, c, d", "4")
     assert found.promise.low < 0.02 < found.promise.high < 0.05
     assert len(stored(patched(payload, found.edits))["control"].segments) == 1
     async with runs() as cluster:

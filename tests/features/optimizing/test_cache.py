@@ -13,6 +13,7 @@ from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
 from tests.seeds import some
+from tests.transcripts import transcribed
 
 QUOTE = get("quote", "{{ inputs.sku }}")
 USE = formula("use", "[input, inputs.n]")
@@ -39,7 +40,7 @@ def test_a_step_that_is_asked_the_same_is_promised_its_misses_and_needs_a_person
     [found] = found_in(flow(QUOTE, USE))
     assert (found.promise.measure, found.promise.step, found.promise.before) == ("attempts", "quote", 1)
     assert found.promise.low < 0.08 < found.promise.high < 0.2  # four in each of two spans
-    assert "up to 10 min old" in found.could_differ[0]
+    assert found.could_differ[0] == transcribed("10 min")
     assert found.needs_person
     assert found.evidence.weight == 92
 

@@ -19,6 +19,7 @@ from tests.decisions_rig import deciding, token
 from tests.features.optimizing.paper_rig import held
 from tests.features.optimizing.rig import SINCE
 from tests.features.optimizing.trying_rig import KEY, WRITE, found, order, trying
+from tests.transcripts import note_command, transcribed
 
 QUICK = ("--steps", "30%,60%", "--every", "1m", "--min", "10")
 
@@ -41,7 +42,10 @@ def typed(capsys, monkeypatch, tmp_path):
         monkeypatch.setenv("COLUMNS", str(columns or 80))
         monkeypatch.setenv("TTY_COMPATIBLE", "0")
         monkeypatch.setattr(sys.stdout, "isatty", lambda: bool(columns))
-        return await asyncio.to_thread(_run, ["optimize", *words]), *capsys.readouterr()
+        status = await asyncio.to_thread(_run, ["optimize", *words])
+        out, err = capsys.readouterr()
+        note_command(["optimize"], out, err)
+        return status, out, err
 
     return run
 
@@ -64,7 +68,7 @@ async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig,
             "2  b: policy.timeout_s -> 4  -0.5 s           seen",
         ],
     )
-    assert "thaiyyal-node optimize show order 1" in err
+    assert err == transcribed("order 1")
     narrow = (await typed(rig.node, "order", columns=45))[1]
     assert max(map(len, narrow.splitlines())) <= 45
     assert "   promises (90 %)  -0.5 s\n" in narrow
@@ -90,20 +94,20 @@ async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig,
         monkeypatch.setattr(FindSuggestions, "answer", lambda *_, findings=findings: findings)
         rig.wait(100)
         err = (await typed(rig.node, "order"))[2]
-        assert ("is incomplete" in err, says in err, "nothing to suggest" in err) == (True, True, False)
+        assert (err, says in err, "nothing to suggest" in err) == (transcribed(), True, False)
 
 
 async def test_tables_that_are_behind_are_not_taken_for_a_workflow_without_faults(rig, typed):
     await rig.run(1)
     rig.tables.behind_s = 10.0
-    assert "the newest do not count yet" in (await typed(rig.node, "order"))[2]
+    assert (await typed(rig.node, "order"))[2] == transcribed()
 
 
 async def test_without_analytics_it_says_what_is_missing(tmp_path, typed):
     async with deciding(tmp_path) as node, node.client("art", "authors") as art:
         await art.register_workflow(order(), workflow_id="order")
         status, _, err = await typed(node, "order")
-    assert (status, "need the tables of analytics" in err) == (4, True)
+    assert (status, err) == (4, transcribed())
 
 
 @pytest.mark.parametrize("sql", ["SELECT 'a b' AS n", "SELECT '$HOME `x` \\ \"it''s\"!'\nAS n"])
@@ -154,16 +158,16 @@ async def test_try_waits_where_others_have_to_agree(rig, typed):
     await rig.find(found("a"))
     await rig.rules(f'@id("two") @agree("1 of finance") forbid (principal, {WRITE}, resource);')
     status, out, _ = await typed(rig.node, "try", "order", "1")
-    assert (status, "to be tried: 1" in out, rig.book.trying) == (7, True, None)
+    assert (status, out, rig.book.trying) == (7, transcribed("1"), None)
 
 
 async def test_no_and_auto_are_in_the_list_afterwards(rig, typed):
     await listed(rig, found("a"), found("b", needs_person="its failure is caught"))
     assert "declined 1" in (await typed(rig.node, "no", "order", "1", "--reason", "month\x1b[2J end"))[2]
-    assert "needs a person: its failure is caught" in (await typed(rig.node, "auto", "order", "on"))[1]
+    assert (await typed(rig.node, "auto", "order", "on"))[1] == transcribed()
     _, out, err = await typed(rig.node, "order")
-    assert ("by jwt:art: month [2J end" in out, "auto is on" in err) == (True, True)
-    assert (await typed(rig.node, "auto", "order", "off"))[1] == "order: auto is off\n"
+    assert ("by jwt:art: month [2J end" in out, err) == (True, transcribed())
+    assert (await typed(rig.node, "auto", "order", "off"))[1] == transcribed("order")
 
 
 async def test_what_if_shows_what_happened_beside_what_would(rig, typed, tmp_path):
@@ -180,7 +184,7 @@ async def test_what_if_shows_what_happened_beside_what_would(rig, typed, tmp_pat
         "WHAT IF",
     ):
         assert part in out
-    assert "No answer" in (await typed(rig.node, "what-if", "order", "--last", "10m"))[1]
+    assert (await typed(rig.node, "what-if", "order", "--last", "10m"))[1] == transcribed()
     (tmp_path / "new.yaml").write_text("language: 2\nnodes: []\nedges: [{source: a, target: none}]\n")
     assert "workflow_invalid" in (await typed(rig.node, "what-if", "order", "--patch", "new.yaml"))[2]
 

@@ -8,6 +8,7 @@ import statistics
 from node.features.optimizing.patches import patched
 from tests.features.optimizing.rig import History, flow, step
 from tests.seeds import some
+from tests.transcripts import transcribed
 
 WAY_S = 0.002
 
@@ -90,7 +91,7 @@ def test_a_loop_takes_more_at_once_where_times_were_flat_under_more_and_the_prom
     assert json.loads(patched(looping(2), found.edits)) == json.loads(looping(8))
     assert found.promise.low <= p95(served(flat, bursts(40, [1]), items=8, of_loop=8)) <= found.promise.high
     assert found.promise.high < found.promise.before / 2
-    assert found.costs == ("up to 4 times as many calls at once",)
+    assert found.costs == (transcribed("4"),)
 
 
 def test_where_executions_overlap_it_is_their_calls_together_that_the_service_has_to_take():

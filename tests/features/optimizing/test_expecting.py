@@ -20,6 +20,7 @@ from node.features.schedules.background import Timekeeper
 from node.predicting.steps import times_of
 from tests.features.optimizing.expecting_rig import evenly, timed
 from tests.features.schedules.rig import Scheduled
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import only, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
 from workflow.messages import StepPolicy
@@ -147,9 +148,7 @@ async def test_a_tenant_learns_nothing_of_another_and_under_rules_a_workflow_not
         await asyncio.sleep(4)
         assert "longer" not in (await t.twice(lambda: t.leader.why(theirs))).reasons[0].text
         [reason] = (await t.twice(lambda: t.leader.why(ours))).reasons
-        assert reason.text.endswith(
-            "few times of its own, and takes longer than 99 of 100 steps of its type did"
-        )
+        assert reason.text == transcribed("99")
         assert reason.detail == {"worker": "v1", "longer_than_type": 0.99}
         t.leader.state.rights.put_rules("default", "permit(principal, action, resource);", 0, t.now(), "ann")
         assert "longer" not in (await t.leader.why(ours)).reasons[0].text
@@ -191,7 +190,7 @@ async def test_why_says_of_a_step_that_it_takes_longer_than_others_of_its_size_d
         assert ("longer" in reason.text, reason.detail) == (False, {"worker": "v1"})
         await asyncio.sleep(3)
         [reason] = (await t.leader.why(id)).reasons
-        assert reason.text.endswith("; takes longer than 99 of 100 did")
+        assert reason.text == transcribed("99")
         assert (reason.code, reason.detail["longer_than"]) == ("running", 0.99)
         assert "longer" not in (await t.leader.why(big)).reasons[0].text
         await asyncio.sleep(3)

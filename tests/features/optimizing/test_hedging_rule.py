@@ -5,6 +5,7 @@ import random
 from node.features.optimizing.paper.outcome import Node
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.seeds import some
+from tests.transcripts import transcribed
 
 PAYLOAD = flow(step("price"))
 
@@ -20,8 +21,8 @@ def calls(is_slow=lambda number: number % 33 == 5, count=400, **of_slow):
 def test_a_step_that_reads_and_is_slow_by_chance_is_hedged():
     [found] = calls().found("hedging", PAYLOAD)
     assert after(PAYLOAD, found)["price"]["policy"] == {"hedge": True}
-    assert found.evidence.text == "400 attempts, median 0.05 s, p99 2 s"
-    assert (found.needs_person, found.costs, found.spends_more) == ("", ("up to 5 % more calls",), True)
+    assert found.evidence.text == transcribed("400", "0.05 s, p99 2 s")
+    assert (found.needs_person, found.costs, found.spends_more) == ("", (transcribed("5 %"),), True)
     assert found.promise.low < 0.05 + 0.03 * 0.06 < found.promise.high < found.promise.before
 
 

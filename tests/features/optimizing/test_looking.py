@@ -11,6 +11,7 @@ from node.features.optimizing.inquiries import Findings, FindSuggestions
 from node.features.optimizing.room import Sample, spare_between
 from tests.features.optimizing.trying_rig import found, order, trying
 from tests.releases_rig import refused
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 
@@ -96,7 +97,7 @@ async def test_faults_of_rules_are_counted_and_logged_and_spare_the_other_rules(
     with caplog.at_level(logging.WARNING):
         view = await rig.calls.look("order")
     assert [each["steps"] for each in view["suggestions"]] == [["a"]]
-    assert view["problems"] == ["the rule retries has not come to its end: it took longer than 10 s"]
+    assert view["problems"] == [transcribed("retries", "10 s")]
     assert [each.rule for each in caplog.records if hasattr(each, "rule")] == [
         "retries",
         "timeouts",
@@ -114,7 +115,7 @@ async def test_many_who_ask_at_once_share_their_looks(rig):
 
 async def test_without_analytics_it_says_what_is_missing(rig, monkeypatch):
     rig.tables.failure = Unavailable("no voter has tables")
-    assert "need the tables of analytics" in await refused(rig.calls.look("order"), "unavailable")
+    assert await refused(rig.calls.look("order"), "unavailable") == transcribed()
     monkeypatch.setattr(views, "_has_duckdb", lambda: False)
     assert "DuckDB" in (await rig.calls.suggestions("order"))["missing"]
     assert "DuckDB" in await refused(rig.calls.set_auto("order", True), "conflict")
@@ -122,14 +123,14 @@ async def test_without_analytics_it_says_what_is_missing(rig, monkeypatch):
 
 async def test_below_the_feature_level_it_says_so_and_proposes_nothing(tmp_path):
     async with trying(tmp_path, level=17) as rig:
-        assert "feature level 18" in (await rig.calls.suggestions("order"))["missing"]
+        assert (await rig.calls.suggestions("order"))["missing"] == transcribed("18")
         for call in (
             rig.calls.look("order"),
             rig.try_out(1),
             rig.calls.decline("order", 1),
             rig.calls.set_auto("order", True),
         ):
-            assert "feature level 18" in await refused(call, "conflict")
+            assert await refused(call, "conflict") == transcribed("18")
         assert not rig.tables.asked
 
 

@@ -25,6 +25,7 @@ from tests.features.optimizing.paper_rig import (
 from tests.features.optimizing.rig import History, flow, step
 from tests.level2_rig import level2
 from tests.seeds import some
+from tests.transcripts import transcribed
 
 
 def likely(outcome):
@@ -158,7 +159,7 @@ def test_steps_that_never_ran_are_named_and_one_that_would_run_and_take_time_lea
         assert (what_if().never_ran, what_if().verdict) == (("rare",), "answered")
         outcome = what_if(definition=with_(step("mail")))
         assert (set(outcome.never_ran), outcome.prediction) == ({"rare", "mail"}, None)
-        assert "no times of mail" in outcome.text
+        assert outcome.text == transcribed("mail")
         assert likely(what_if(definition=with_(step("mail")), takes_s={"mail": 2})) == pytest.approx(
             3, abs=0.01
         )
@@ -247,7 +248,7 @@ def test_limits_of_steps_and_of_the_workflow_make_others_wait_or_fail():
             limited = flow(step("a", policy={"concurrency": {"max": 2, "on_full": on_full}}))
             assert what_if(definition=limited).prediction.figures.failed == 0.8
         by_key = what_if(definition=flow(step("a", policy={"concurrency": {"max": 2, "key": "inputs.shop"}})))
-        assert (by_key.verdict, "inputs are not in the tables" in by_key.text) == ("unknown", True)
+        assert (by_key.verdict, by_key.text) == ("unknown", transcribed())
 
 
 def test_a_limit_that_has_kept_the_load_from_being_seen_cannot_be_raised_on_paper():
@@ -259,7 +260,7 @@ def test_a_limit_that_has_kept_the_load_from_being_seen_cannot_be_raised_on_pape
         history.add(("a", 1.0, awaited(1.0, limited_s=at % 10 // 2 * (1 + WAY_S))), at=at // 10 * 60)
     with on_paper(history, with_(2)) as what_if:
         assert abs(what_if().off) < 0.01
-        assert "a never had more than 2 calls at once, and would have 5" in what_if(definition=with_(5)).text
+        assert what_if(definition=with_(5)).text == transcribed("2", "5")
         assert likely(what_if(definition=with_(5), beyond=2.5)) == pytest.approx(2, abs=0.02)
 
 
@@ -270,7 +271,7 @@ def test_a_loop_gets_no_more_at_once_than_its_service_was_seen_with_by_execution
     with on_paper(history, loop(10)) as what_if:
         outcome = what_if(definition=loop(25))
         assert (outcome.verdict, outcome.prediction) == ("beyond_load", None)
-        assert "call never had more than 10 calls at once, and would have 25" in outcome.text
+        assert outcome.text == transcribed("10", "25")
         assert likely(what_if(definition=loop(5))) == pytest.approx(2.02, abs=0.02)
     for _ in range(3):
         add_loop(history, [0.2] * 50, 10, -3600)
@@ -313,7 +314,7 @@ def test_behind_a_queue_a_call_goes_by_those_that_it_met_at_its_beginning():
 def test_no_answer_beyond_the_calls_a_second_that_were_ever_seen():
     history = calls(600, 1 / 40, a=0.05)
     with on_paper(history, flow(step("a"))) as what_if:
-        assert "a was never above 40 calls a second, and would get 80" in what_if(rate=2).text
+        assert what_if(rate=2).text == transcribed("40", "80")
         assert what_if(rate=1.1).verdict == "answered"
     for at in range(900):
         history.add(("a", 0.05, awaited(0.05)), at=at / 90 - 86_400, version=2)
@@ -341,7 +342,7 @@ def test_a_loop_that_is_summed_up_goes_by_the_slots_and_cannot_be_changed():
         assert [likely(what_if(slots=slots)) for slots in (2, 8, 16)] == pytest.approx(
             [200, 50, 50], rel=0.03
         )
-        assert "has summed up the loop each" in what_if(definition=loop(16, task("call"))).text
+        assert what_if(definition=loop(16, task("call"))).text == transcribed("each")
 
 
 def test_a_change_that_makes_attempts_without_end_is_given_up(monkeypatch):
@@ -349,7 +350,7 @@ def test_a_change_that_makes_attempts_without_end_is_given_up(monkeypatch):
     monkeypatch.setattr(comparing, "attempts_beside_max", 100)
     with on_paper(calls(a=1.0), flow(step("a"))) as what_if:
         outcome = what_if(definition=flow(step("a", policy={"timeout_s": 0.1, **tries(10**6)})))
-    assert (outcome.verdict, "limit: replayed_attempts_max" in outcome.text) == ("unknown", True)
+    assert (outcome.verdict, outcome.text) == ("unknown", transcribed())
 
 
 def test_steps_that_run_in_one_task_count_against_a_bound_of_their_own(monkeypatch):

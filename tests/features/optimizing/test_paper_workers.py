@@ -29,6 +29,7 @@ from tests.features.optimizing.paper_rig import (
     task,
 )
 from tests.features.optimizing.rig import SINCE, History, flow, step
+from tests.transcripts import transcribed
 from workflow.messages import Size
 
 WORK = flow(task("work"))
@@ -172,14 +173,14 @@ def test_steps_with_resources_go_by_what_nodes_offer_and_not_by_slots():
     for nodes in ([Node("n1", 1, offer=Offer(Size(4000, 2**33)))], []):
         with on_paper(history, payload, nodes=nodes) as what_if:
             assert [round(likely(what_if(**change))) for change in ({"slots": 8}, {"workers": 2})] == [4, 2]
-            assert "that work asks for" in what_if(definition=flow(task("work", resources={"cpu": 6}))).text
+            assert what_if(definition=flow(task("work", resources={"cpu": 6}))).text == transcribed("work")
 
 
 def test_a_queue_that_no_worker_takes_gets_no_answer():
     with on_paper(queued(jobs_of(30, 1), {"n1": 2}), WORK, nodes=[Node("n1", 2, ("default",))]) as what_if:
         outcome = what_if(definition=flow(task("work", queue="gpu")))
     assert (outcome.verdict, outcome.prediction) == ("unknown", None)
-    assert "the queue, the labels or the resources that work asks for" in outcome.text
+    assert outcome.text == transcribed("work")
 
 
 def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said_not_to_be_kept_up_with():
@@ -228,14 +229,14 @@ def test_few_executions_get_no_answer_and_cancelled_ones_other_versions_and_tria
     with on_paper(history, WORK) as what_if:
         assert (what_if().verdict, what_if().executions) == ("too_few", 19)
     with on_paper(History(), WORK) as what_if:
-        assert "0 executions of this version can be replayed, and it takes 20" in what_if().text
+        assert what_if().text == transcribed("0", "20")
         with pytest.raises(RequestInvalid, match=r"JSON|json|parse"):
             what_if(definition=b"{")
 
 
 @pytest.mark.parametrize("change", [{"workers": 0}, {"slots": 10**6}, {"rate": 0.0}, {"rate": float("nan")}])
 def test_numbers_out_of_range_are_refused_with_their_limit(change):
-    with pytest.raises(RequestInvalid, match="limit: paper_"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         Change(**change).check()
 
 

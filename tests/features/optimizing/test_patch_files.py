@@ -11,6 +11,7 @@ import pytest
 
 from cli import exits
 from cli.optimizing.patch_files import patch_for
+from tests.transcripts import Transcribed, transcribed
 from workflow.source import decode_text, read_source
 from workflow.versions.layout import as_json, tree_of
 from workflow.versions.yaml_editing import yaml_like
@@ -105,19 +106,19 @@ def test_a_file_that_has_gone_on_keeps_its_own_changes() -> None:
 @pytest.mark.parametrize(
     ("files", "said"),
     [
-        ({"order.yaml": YAML.replace(": 30", ": 9")}, r"where the change is \(quote, policy.timeout_s\)"),
-        ({"order.yaml": YAML.replace(": 30", ": 4")}, "has this change already"),
-        ({"order.yaml": YAML, "order.json": JSON}, "name one behind --patch"),
-        ({"order.json": "[1]"}, "it is no workflow"),
-        ({"order.json": "{"}, "not JSON"),
+        ({"order.yaml": YAML.replace(": 30", ": 9")}, transcribed("(quote, policy.timeout_s)")),
+        ({"order.yaml": YAML.replace(": 30", ": 4")}, transcribed()),
+        ({"order.yaml": YAML, "order.json": JSON}, transcribed("--patch")),
+        ({"order.json": "[1]"}, transcribed()),
+        ({"order.json": "{"}, transcribed()),
     ],
 )
 def test_a_file_that_the_change_does_not_fit_is_refused_with_the_reason(
-    files: dict[str, str], said: str
+    files: dict[str, str], said: Transcribed
 ) -> None:
     for name, text in files.items():
         Path(name).write_text(text)
-    with pytest.raises(exits.Stop, match=said):
+    with pytest.raises(exits.Stop, check=said):
         patch_for("order", tree(BEFORE), tree(after()), None)
 
 

@@ -17,6 +17,7 @@ from node.features.optimizing.patches import PatchInvalid, patched, set_field
 from node.features.optimizing.rules.rule import quoted
 from node.features.optimizing.suggestion import AddEdge, AddStep, DropEdge, DropStep, Promise
 from tests.features.optimizing.rig import SINCE, UNTIL, History, flow, step
+from tests.transcripts import transcribed
 from workflow.node_labels import stand_in
 from workflow.packages.described import Package, StepDescribed
 from workflow.steps.registry import LEVEL1
@@ -123,7 +124,7 @@ def test_a_patch_that_is_refused_is_a_fault_and_what_was_found_before_a_rule_rai
     found = history.findings("own", flow(step("a")))
     assert [each.key for each in found.found] == ["good"]
     assert found.has_raised
-    assert "another workflow starts this one" in found.found[0].needs_person
+    assert found.found[0].needs_person == transcribed()
     for fault, words in zip(found.faults, ("timeout_s", "changes nothing", "KeyError"), strict=True):
         assert words in fault
     with pytest.raises(Unavailable):

@@ -5,6 +5,7 @@ import random
 
 from node.coordinator.run.failures import retry_delay_s
 from tests.features.optimizing.rig import History, after, flow, step
+from tests.transcripts import transcribed
 from workflow.policy import parse_policy
 
 
@@ -49,7 +50,7 @@ def test_a_code_that_was_never_cured_is_not_retried_and_the_promise_comes_true()
     [found], [new] = found_with(retry, hopeless("http_bad_json"))
     assert new == {"max_attempts": 4, "non_retryable": ["other", "http_bad_json"]}
     assert (found.title, found.evidence.text) == (
-        "notify: do not retry `http_bad_json`",
+        transcribed("http_bad_json"),
         "129 retries, 0 cured",
     )
     assert (found.promise.text, found.needs_person) == ("-3 attempts for 14 %", "")
@@ -77,7 +78,7 @@ def test_attempts_beyond_the_last_that_helped_are_taken_away_in_each_item_of_a_l
 
     [found], [new] = found_with({"max_attempts": 6}, fault, loop_path=(3,))
     assert (new, found.needs_person) == ({"max_attempts": 2}, "")
-    assert found.evidence.text == "200 retries after attempt 2, 0 cured"
+    assert found.evidence.text == transcribed("200", "2")
 
 
 def test_a_guard_is_told_the_codes_that_are_worth_it():

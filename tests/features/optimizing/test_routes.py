@@ -8,6 +8,7 @@ from node.features.api import routes, schemas
 from tests.decisions_rig import ask, deciding
 from tests.features.optimizing.trying_rig import WRITE, found, order, trying
 from tests.releases_rig import refused
+from tests.transcripts import transcribed
 
 ROUTES = [route for route in routes() if route.tag == "optimizing"]
 BODIES = {
@@ -98,7 +99,7 @@ async def test_wrong_calls_are_told_what_is_wrong(rig):
         assert (await ask(rig.node, "art authors", "GET", f"{ALL}/{path}"))[0] == 404
     what_if = rig.calls.what_if
     assert "without @" in await refused(rig.calls.suggestions("order@1"), "not_found")
-    assert "not both" in await refused(what_if("order", workflow=order(), suggestion=1), "invalid_value")
+    assert await refused(what_if("order", workflow=order(), suggestion=1), "invalid_value") == transcribed()
     assert "workers" in await refused(what_if("order", workers=0), "invalid_value")
     unknown = order() | {"edges": [{"source": "a", "target": "none"}]}
     assert "none" in await refused(what_if("order", workflow=unknown), "workflow_invalid")

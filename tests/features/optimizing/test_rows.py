@@ -13,6 +13,7 @@ from node.features.optimizing.rows import Result, Seen, Trying
 from node.features.optimizing.state import BOOKS, Decline, EndRound, NoteLook, Try, book_of
 from node.tenants import key_of
 from tests.features.optimizing.trying_rig import found
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain
 
 PLANS = [chain(1), chain(2)]
@@ -113,7 +114,7 @@ def test_nothing_is_tried_where_no_version_is_live(m):
     m.do(c.RegisterWorkflow("held", PLANS[0].hash, "", "", how=Registering(PLANS[0].hash, hold=True)))
     look(m, found("a"), key="held")
     wish = Try("held", "", Trying(((1,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0))
-    assert "release one first" in m.do(wish).answers[0].message
+    assert m.do(wish).answers[0].message == transcribed()
 
 
 def test_they_go_with_their_workflow(m):

@@ -7,6 +7,7 @@ from node.features.optimizing.patches import set_field
 from node.features.optimizing.safety import needs_person
 from node.features.optimizing.suggestion import DropEdge
 from tests.features.optimizing.rig import flow, step
+from tests.transcripts import transcribed
 
 RETRY = {"retry": {"max_attempts": 5, "non_retryable": ["x"]}}
 A, B = step("a", policy={"timeout_s": 20, **RETRY}), step("b")
@@ -45,67 +46,67 @@ def limited(**concurrency):
 )
 def test_auto_may_take_what_cannot_change_a_result(payload, edit):
     assert needs_person(Outline(payload), [edit]) == ""
-    assert "another workflow" in needs_person(Outline(payload), [edit], is_called=True)
+    assert needs_person(Outline(payload), [edit], is_called=True) == transcribed()
 
 
 @pytest.mark.parametrize(
     ("payload", "edit", "why"),
     [
-        (flow(A, B), DropEdge("a", "b"), "their order"),
-        (flow(A), set_field("a", "data.url", "https://b.example"), "`data.url`"),
-        (flow(A), set_field("a", "policy.effect", "pure"), "`policy.effect`"),
-        (flow(A), set_field("gone", "policy.hedge", True), "does not fit"),
-        (flow(A, B, edges=[("a", "b", "error")]), SHORTER, "is caught"),
-        (flow(A, step("t", "try_catch")), SHORTER, "is caught"),
+        (flow(A, B), DropEdge("a", "b"), transcribed()),
+        (flow(A), set_field("a", "data.url", "https://b.example"), transcribed("`data.url`")),
+        (flow(A), set_field("a", "policy.effect", "pure"), transcribed("`policy.effect`")),
+        (flow(A), set_field("gone", "policy.hedge", True), transcribed()),
+        (flow(A, B, edges=[("a", "b", "error")]), SHORTER, transcribed()),
+        (flow(A, step("t", "try_catch")), SHORTER, transcribed()),
         (
             flow(B, step("t", "timeout", timeout="9s")),
             set_field("t", "data.timeout", "2s"),
-            "shows its timeout",
+            transcribed(),
         ),
-        (flow(B, step("r", "retry")), set_field("r", "data.max_attempts", 2), "guard"),
-        (flow(A), set_field("a", "policy.on_exhausted", "pause"), "`policy.on_exhausted`"),
-        (flow(step("a", policy={"timeout_s": 9, "on_exhausted": "dead_letter"})), SHORTER, "a person"),
-        (looping(A, tolerated_failures=1), SHORTER, "tolerates"),
-        (looping(A, after=[step("t", "try_catch")]), SHORTER, "`l` is caught"),
-        (looping(A, policy=RETRY), WIDER, "as a whole"),
-        (flow(WRITE), set_field("w", "data.timeout", "2s"), "end that under way"),
-        (flow(step("a", "of_unknown_effect")), SHORTER, "end that under way"),
+        (flow(B, step("r", "retry")), set_field("r", "data.max_attempts", 2), transcribed()),
+        (flow(A), set_field("a", "policy.on_exhausted", "pause"), transcribed("`policy.on_exhausted`")),
+        (flow(step("a", policy={"timeout_s": 9, "on_exhausted": "dead_letter"})), SHORTER, transcribed()),
+        (looping(A, tolerated_failures=1), SHORTER, transcribed()),
+        (looping(A, after=[step("t", "try_catch")]), SHORTER, transcribed("`l`")),
+        (looping(A, policy=RETRY), WIDER, transcribed()),
+        (flow(WRITE), set_field("w", "data.timeout", "2s"), transcribed()),
+        (flow(step("a", "of_unknown_effect")), SHORTER, transcribed()),
         (
             flow(step("a", method="PUT", policy=RETRY)),
             set_field("a", "policy.retry.max_attempts", 2),
-            "writes",
+            transcribed(),
         ),
-        (flow(A), set_field("a", "policy.timeout_s", 25), "more time"),
-        (flow(A), set_field("a", "policy.timeout_s", None), "more time"),
-        (flow(B), set_field("b", "policy.timeout_s", 2), "not `http_failed`"),
-        (flow(A), set_field("a", "policy.retry.max_attempts", 6), "more attempts"),
-        (flow(A), set_field("a", "policy.retry.non_retryable", ["y"]), "more attempts"),
-        (flow(A), set_field("a", "policy.retry.initial_interval_s", 0.1), "outlasts"),
-        (flow(A, WRITE, edges=[]), SHORTER, "side by side"),
-        (flow(A, B, WRITE, edges=[("a", "w")]), SHORTER, "side by side"),
-        (flow(A, step("c", "sub_workflow", workflow_id="c"), edges=[]), SHORTER, "side by side"),
-        (flow(A, step("s", "wait_signal", name="s", timeout="5s")), SHORTER, "another time"),
-        (looping(A, WRITE), SHORTER, "another order"),
-        (looping(WRITE), WIDER, "another order"),
-        (looping(step("c", "cache", cache_op="set", cache_key="k")), WIDER, "another order"),
-        (looping(step("s", "wait_signal", name="s")), WIDER, "its turn"),
-        (looping(A, max_concurrency="{{ inputs.n }}"), WIDER, "computed"),
-        (looping(limited(on_full="reject")), WIDER, "when it is full"),
-        (looping(step("a", policy={"schedule_to_start_s": 5})), WIDER, "too long for a worker"),
-        (flow(A, policy={"concurrency": {"max": 2, "on_full": "cancel_oldest"}}), SHORTER, "when it is full"),
-        (flow(limited(max=1)), SLOTS, "lock"),
-        (flow(limited(key="'shop'")), SLOTS, "shared"),
-        (flow(limited(), WRITE), SLOTS, "another order"),
-        (flow(SIZED), set_field("a", "policy.resources.memory_max", "3GiB"), "whether it completes"),
-        (flow(B), set_field("b", "policy.labels", {"zone": "a"}), "other nodes"),
+        (flow(A), set_field("a", "policy.timeout_s", 25), transcribed()),
+        (flow(A), set_field("a", "policy.timeout_s", None), transcribed()),
+        (flow(B), set_field("b", "policy.timeout_s", 2), transcribed("http_failed")),
+        (flow(A), set_field("a", "policy.retry.max_attempts", 6), transcribed()),
+        (flow(A), set_field("a", "policy.retry.non_retryable", ["y"]), transcribed()),
+        (flow(A), set_field("a", "policy.retry.initial_interval_s", 0.1), transcribed()),
+        (flow(A, WRITE, edges=[]), SHORTER, transcribed()),
+        (flow(A, B, WRITE, edges=[("a", "w")]), SHORTER, transcribed()),
+        (flow(A, step("c", "sub_workflow", workflow_id="c"), edges=[]), SHORTER, transcribed()),
+        (flow(A, step("s", "wait_signal", name="s", timeout="5s")), SHORTER, transcribed()),
+        (looping(A, WRITE), SHORTER, transcribed()),
+        (looping(WRITE), WIDER, transcribed()),
+        (looping(step("c", "cache", cache_op="set", cache_key="k")), WIDER, transcribed()),
+        (looping(step("s", "wait_signal", name="s")), WIDER, transcribed()),
+        (looping(A, max_concurrency="{{ inputs.n }}"), WIDER, transcribed()),
+        (looping(limited(on_full="reject")), WIDER, transcribed()),
+        (looping(step("a", policy={"schedule_to_start_s": 5})), WIDER, transcribed()),
+        (flow(A, policy={"concurrency": {"max": 2, "on_full": "cancel_oldest"}}), SHORTER, transcribed()),
+        (flow(limited(max=1)), SLOTS, transcribed()),
+        (flow(limited(key="'shop'")), SLOTS, transcribed()),
+        (flow(limited(), WRITE), SLOTS, transcribed()),
+        (flow(SIZED), set_field("a", "policy.resources.memory_max", "3GiB"), transcribed()),
+        (flow(B), set_field("b", "policy.labels", {"zone": "a"}), transcribed()),
         (
             flow(step("m", "number", value=1), step("n", "number", value=1), A, language=1),
             set_field("n", "policy.labels", {"prefer:a": "b"}),
-            "",
+            transcribed(),
         ),
     ],
 )
 def test_a_person_decides_whatever_could(payload, edit, why):
     found = needs_person(Outline(payload), [edit])
     assert found
-    assert why in found
+    assert found == why

@@ -9,6 +9,7 @@ import pytest
 from node.features.optimizing.offers import NodeOffer
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.seeds import some
+from tests.transcripts import transcribed
 from workflow.messages import Size
 from workflow.resources import GIB, MIB
 
@@ -51,7 +52,7 @@ def test_a_write_gets_no_second_try_and_so_needs_a_person():
     [found] = history((100, attempt(300))).found("sizes", sized(effect="write"))
     assert "memory_max" not in after(sized(effect="write"), found)["train"]["policy"]["resources"]
     assert found.needs_person
-    assert "fails where it needs more than 384 MiB" in found.could_differ[0]
+    assert found.could_differ[0] == transcribed("384 MiB")
 
 
 def test_a_step_that_fits_or_is_seldom_seen_is_left_alone():
@@ -67,7 +68,7 @@ def test_a_step_that_fails_for_memory_gets_more_at_a_cost_that_is_named():
     [found] = STARVED.found("sizes", sized(), offers=BIG)
     assert after(sized(), found)["train"]["policy"]["resources"]["memory"] == "8GiB"
     assert (found.promise.measure, found.promise.before, found.promise.low) == ("failed", 0.1, 0)
-    assert found.costs == ("each attempt reserves 4 GiB more",)
+    assert found.costs == (transcribed("4 GiB"),)
     assert found.spends_more
     assert found.needs_person
 

@@ -3,6 +3,7 @@
 import random
 
 from tests.features.optimizing.rig import History, after, flow, step
+from tests.transcripts import transcribed
 
 HUNG = {"status": "failed", "error_code": "http_failed"}
 TIMED_OUT = {"status": "failed", "error_code": "timeout"}
@@ -27,7 +28,7 @@ def test_the_timeout_of_a_request_that_hangs_is_cut_to_a_multiple_of_the_longest
     [found] = history.found("timeouts", payload)
     assert found.title == f"{name}: timeout 30s -> 10s"
     assert after(payload, found)[name]["data"]["timeout"] == "10s"
-    assert found.evidence.text == "1,201 attempts, none completed after 2.1 s; 24 hung"
+    assert found.evidence.text == transcribed("1,201", "2.1 s", "24")
     assert (found.promise.text, found.needs_person) == ("-20 s for 2 %", "")
     assert found.promise.low < 0.2 * 0.98 + 10 * 0.02 < found.promise.high < found.promise.before
 
@@ -44,7 +45,7 @@ def test_the_slow_first_call_of_a_runner_does_not_hide_the_hangs_and_a_person_de
     history.add(("quote", 1.7))
     [found] = history.found("timeouts", flow(step("quote", policy={"timeout_s": 10})))
     assert (found.title, found.promise.text) == ("quote: timeout 10s -> 4s", "-6 s for 2 %")
-    assert "the timeout is close to them" in found.needs_person
+    assert found.needs_person == transcribed()
 
 
 def test_a_step_without_a_timeout_gets_one_though_its_runner_was_ended_without_a_word():
@@ -103,4 +104,4 @@ def test_where_long_timeouts_are_what_outlasts_an_outage_a_person_decides():
             ("quote", 30.0, hung), ("quote", 30.0, {**hung, "attempt": 2}), ("quote", 0.1, {"attempt": 3})
         )
     [found] = history.found("timeouts", flow(step("quote", policy={"retry": {}})))
-    assert "in spells" in found.needs_person
+    assert found.needs_person == transcribed()

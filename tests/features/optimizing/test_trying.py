@@ -9,6 +9,7 @@ from node.features.optimizing.state import BeginRound, EndRound, Try, Vouch
 from tests.decisions_rig import ask
 from tests.features.optimizing.trying_rig import FAILING, KEY, WRITE, found, order, trying
 from tests.releases_rig import refused
+from tests.transcripts import transcribed
 
 DAY = 86_400
 TRY = "/v1/workflows/order/suggestions/try"
@@ -76,9 +77,7 @@ async def test_the_judge_alone_does_not_take_a_step(rig):
     await rig.step(a=0.45)
     with pytest.raises(Conflict):
         await rig.leader.propose(JudgeRelease(KEY, rig.workflow.release.number, 2, "grow"))
-    assert (
-        "the tables of analytics: no voter" in (await rig.calls.suggestions("order"))["trying"]["waits_for"]
-    )
+    assert (await rig.calls.suggestions("order"))["trying"]["waits_for"] == transcribed()
     rig.tables.failure, rig.tables.behind_s = None, 600.0
     await rig.step(5, a=0.45)
     assert rig.shares == [30], "nor do tables that are behind"
@@ -105,7 +104,7 @@ async def test_one_that_waits_is_not_begun_for_somebody_who_may_not_release_any_
     await rig.step(100, after_s=1, a=2)
     await rig.settle()
     assert (rig.outcomes, rig.workflow.running) == ([(1, "worse"), (3, "stopped")], None)
-    assert "may not do this" in rig.book.outcomes[-1].result.text
+    assert rig.book.outcomes[-1].result.text == transcribed()
 
 
 async def test_it_is_said_beforehand_how_long_it_takes_and_after_14_days_it_is_turned_back(rig):
@@ -140,7 +139,7 @@ async def test_a_new_version_ends_it_at_once_and_the_suggestion_is_looked_at_ane
         [],
         True,
     )
-    assert "version 4 is live" in await refused(rig.try_out(1), "conflict")
+    assert await refused(rig.try_out(1), "conflict") == transcribed("4")
     await rig.find(found("a"))
     assert await rig.open() == {1: "open"}
 
@@ -161,7 +160,7 @@ async def test_a_release_by_a_person_takes_its_place_and_no_suggestion_cuts_into
     assert (release.old.version, release.new.version, release.status) == (1, 3, "running")
     await rig.settle()
     assert (rig.outcomes, rig.workflow.running.new) == ([(1, "stopped")], 3)
-    assert "is under way" in await refused(rig.try_out(1), "conflict")
+    assert await refused(rig.try_out(1), "conflict") == transcribed()
     await refused(rig.art.register_workflow(order(6), workflow_id="order"), "conflict")
 
 
@@ -207,10 +206,10 @@ async def test_what_spends_more_is_not_tried_while_a_budget_holds(rig):
 
     await rig.find(found("a", spends_more=True), found("b"))
     budget("used_up")
-    assert "default:day:order is used up" in await refused(rig.try_out(1), "conflict")
+    assert await refused(rig.try_out(1), "conflict") == transcribed("default:day:order")
     await rig.calls.plan("order", [2])
     budget("warned")
-    assert any("nearly used up" in each for each in (await rig.try_out(1))["warnings"])
+    assert "\n".join((await rig.try_out(1))["warnings"]) == transcribed()
     budget("used_up")
     await rig.settle()
     assert (rig.outcomes, rig.workflow.running) == ([(1, "stopped")], None)
@@ -246,7 +245,7 @@ async def test_a_call_that_waits_for_an_agreement_is_void_once_a_version_is_regi
 
 async def test_a_change_that_a_release_refuses_leaves_nothing_to_go_on_with(rig):
     await rig.find(found("a", "policy.labels", {"gpu": "yes"}))
-    assert "none of these takes work" in await refused(rig.try_out(4), "conflict")
+    assert await refused(rig.try_out(4), "conflict") == transcribed()
     await rig.settle()
     assert (rig.book.trying, rig.workflow.running) == (None, None)
 
@@ -263,8 +262,8 @@ async def test_one_whose_release_cannot_begin_rests_between_attempts_and_can_be_
         await rig.step(100, after_s=1, a=2)
     await rig.settle()
     waits_for = (await rig.calls.suggestions("order"))["trying"]["waits_for"]
-    assert (attempts, waits_for) == ([1], "its release to begin: a member is away")
-    assert "decline it" in await refused(rig.try_out(2), "conflict")
+    assert (attempts, waits_for) == ([1], transcribed())
+    assert await refused(rig.try_out(2), "conflict") == transcribed()
     await rig.calls.decline("order", 3)
     assert (rig.book.trying, rig.outcomes) == (None, [(1, "worse"), (3, "declined")])
 
@@ -272,13 +271,13 @@ async def test_one_whose_release_cannot_begin_rests_between_attempts_and_can_be_
 async def test_wrong_calls_are_told_what_to_do_and_a_repeated_one_changes_nothing(rig):
     assert "below 100" in await refused(rig.try_out(1, steps=[100]), "invalid_value")
     assert "14" in await refused(rig.try_out(1, every_s=5 * DAY), "invalid_value")
-    assert "has no suggestion 9" in await refused(rig.try_out(9), "not_found")
+    assert await refused(rig.try_out(9), "not_found") == transcribed("9")
     call = rig.node, "art authors", "POST", TRY, {"numbers": [1]}
     for _ in range(2):
         status, plan = await ask(*call, **{"Idempotency-Key": "k"})
         assert (status, plan["trying"]["to_version"]) == (200, 2)
-    assert "is trying 1" in await refused(rig.try_out(2), "conflict")
-    assert "being tried" in await refused(rig.calls.decline("order", 1), "conflict")
+    assert await refused(rig.try_out(2), "conflict") == transcribed("1")
+    assert await refused(rig.calls.decline("order", 1), "conflict") == transcribed()
 
 
 @pytest.mark.parametrize("lost", [Try, BeginRound, Vouch, EndRound])

@@ -15,6 +15,7 @@ from node.coordinator.state.vault import VaultRow
 from node.features.packages import state
 from node.features.packages.state import AddPackage, DropVersionsWith, RemovePackage
 from node.values.references import manifest_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, put
 from workflow.packages.described import ConnectionDescribed, Package, StepDescribed
 
@@ -53,12 +54,12 @@ def test_a_wheel_stays_until_the_last_package_that_has_it_is_removed():
     for row, left in zip(rows, (1, 0), strict=True):
         machine.do(RemovePackage(row.described.pin), c.DropPayloads(row.payloads), after=YEAR)
         assert len(machine.state.payloads.rows) == left
-    assert "upload it again" in refusal(machine, AddPackage(rows[0], ""))
+    assert refusal(machine, AddPackage(rows[0], "")) == transcribed()
 
 
 def test_the_upload_of_a_tenant_is_no_wheel():
     machine = Machine()
-    assert "not stored" in refusal(machine, AddPackage(uploaded(machine, tenant="shop"), ""))
+    assert refusal(machine, AddPackage(uploaded(machine, tenant="shop"), "")) == transcribed()
 
 
 def test_a_taken_name_a_change_meanwhile_and_one_too_many_are_refused(monkeypatch):
@@ -66,7 +67,7 @@ def test_a_taken_name_a_change_meanwhile_and_one_too_many_are_refused(monkeypatc
     machine = Machine()
     row = uploaded(machine)
     machine.do(AddPackage(row, ""))
-    assert "acme.do belongs to acme==1" in refusal(machine, AddPackage(uploaded(machine, "other"), ""))
+    assert refusal(machine, AddPackage(uploaded(machine, "other"), "")) == transcribed("acme.do", "acme==1")
     assert "meanwhile" in refusal(machine, AddPackage(replace(row, revision="r2"), ""))
     assert not refusal(machine, AddPackage(uploaded(machine, version="2"), ""))
     assert "packages_max" in refusal(machine, AddPackage(uploaded(machine, version="3"), ""))
@@ -79,9 +80,9 @@ def test_it_is_removed_with_its_plans_when_no_workflow_or_execution_needs_it():
         AddPackage(uploaded(machine), ""), put(plan), c.RegisterWorkflow("shop/order", plan.hash, "", "")
     )
     machine.start(plan, "x1")
-    assert "by workflow order@1 of tenant shop, execution x1:" in refusal(machine, RemovePackage("acme==1"))
+    assert refusal(machine, RemovePackage("acme==1")) == transcribed("order@1", "shop", "x1")
     machine.do(c.DeleteWorkflow("shop/order"))
-    assert "by execution x1:" in refusal(machine, RemovePackage("acme==1"))
+    assert refusal(machine, RemovePackage("acme==1")) == transcribed("x1")
     machine.do(c.Terminate("x1", "", "", ""))
     assert not refusal(machine, RemovePackage("acme==1"))
     assert not machine.state.definitions
@@ -93,7 +94,7 @@ def test_a_connection_holds_the_last_version_that_has_its_type():
     kept = encode(Connection("acme", "{}", (), (), "s"))
     machine.state.vault.keep(("shop", "connection", "desk"), VaultRow(kept, 0.0, 0.0))
     assert not refusal(machine, RemovePackage("acme==2"))
-    assert "by connection desk of tenant shop" in refusal(machine, RemovePackage("acme==1"))
+    assert refusal(machine, RemovePackage("acme==1")) == transcribed("desk", "shop")
 
 
 def test_only_old_versions_go_with_a_package_and_rollbacks_pass_over_them():
@@ -109,12 +110,12 @@ def test_only_old_versions_go_with_a_package_and_rollbacks_pass_over_them():
     register(2, "acme==1")
     register(3, hold=True)
     machine.do(dropping)
-    assert "by workflow order@2: register the workflow with another" in refusal(machine, removal)
+    assert refusal(machine, removal) == transcribed("order@2")
     register(3)
-    assert "by workflow order@2: with --drop-versions" in refusal(machine, removal)
+    assert refusal(machine, removal) == transcribed("order@2", "--drop-versions")
     register(4, "acme==1", hold=True)
     machine.do(dropping)
-    assert "by workflow order@4: the newest" in refusal(machine, removal)
+    assert refusal(machine, removal) == transcribed("order@4")
     register(5, hold=True)
     machine.do(dropping)
     assert not refusal(machine, removal)

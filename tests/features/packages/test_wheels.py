@@ -28,6 +28,7 @@ from node.features.packages.unpack import unpack
 from node.features.packages.wheel_files import package_among, read_wheel
 from tests.package_index import PASSWORD, package_index
 from tests.packages.servers.certificates import certificates
+from tests.transcripts import transcribed
 from tests.wheels import make_wheel
 
 
@@ -115,24 +116,24 @@ def test_wheels_for_a_new_machine_change_nothing_for_the_others(tmp_path):
             pins(each for each in lock.packages if not each.marker or each.marker.evaluate(kind.markers))
             == expected
         )
-    with pytest.raises(Conflict, match="give it a new version"):
+    with pytest.raises(Conflict, check=transcribed()):
         for_machines(own, kept, [wheel(make_wheel(tmp_path, "acme", "x = 1"))], both, needed=None)
 
 
 @pytest.mark.parametrize(
     ("files", "said"),
     [
-        ({"../out.py": ""}, "leads out"),
-        ({"/out.py": ""}, "leads out"),
-        ({"acme-1.0.0.data/data/../../out": ""}, "leads out"),
-        ({"other-1.dist-info/METADATA": ""}, "2 folders"),
-        ({"acme-1.0.0.dist-info/METADATA": "Name: other\nVersion: 1\n"}, "that of other 1"),
-        ({"acme-1.0.0.dist-info/METADATA": " " * 5_000_000}, "has more than"),
-        ({"acme-1.0.0.dist-info/entry_points.txt": "?"}, "no usable wheel"),
+        ({"../out.py": ""}, transcribed()),
+        ({"/out.py": ""}, transcribed()),
+        ({"acme-1.0.0.data/data/../../out": ""}, transcribed()),
+        ({"other-1.dist-info/METADATA": ""}, transcribed("2")),
+        ({"acme-1.0.0.dist-info/METADATA": "Name: other\nVersion: 1\n"}, transcribed("other 1")),
+        ({"acme-1.0.0.dist-info/METADATA": " " * 5_000_000}, transcribed()),
+        ({"acme-1.0.0.dist-info/entry_points.txt": "?"}, transcribed()),
     ],
 )
 def test_a_broken_wheel_is_refused_before_it_is_unpacked(tmp_path, files, said):
-    with pytest.raises(RequestInvalid, match=said):
+    with pytest.raises(RequestInvalid, check=said):
         wheel(make_wheel(tmp_path, "acme", files=files))
 
 
@@ -180,7 +181,7 @@ def test_a_lock_and_the_cluster_keep_their_versions_when_the_index_has_newer_one
         assert gather("acme", url, lock=lock).keys() == files
         assert gather("acme==1.0.0", url, kept={"1.0.0": ["lib==1.0.0"]}).keys() == files
         library(tmp_path, source="changed = True")
-        with pytest.raises(Stop, match="and its index says"):
+        with pytest.raises(Stop, check=transcribed()):
             gather("acme", url, lock=lock)
     with pytest.raises(Stop, match=r"pylock\.toml says"):
         gather("acme", folders=[tmp_path], lock=lock)
@@ -208,7 +209,7 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
         with pytest.raises(Stop, match="psycopg"):  # which only the one that comes with the program needs
             gather("Thaiyyal_Postgres==1.0.0")
         for source in ("Thaiyyal_Other==1.0.0", "acme"):
-            with pytest.raises(Stop, match="not taken from a public index"):
+            with pytest.raises(Stop, check=transcribed()):
                 gather(source, is_off=False)
         assert gather("thaiyyal-postgres", url)
         with pytest.raises(Stop, match="401") as refused:
@@ -279,7 +280,7 @@ def test_files_are_taken_as_windows_and_macos_leave_them(tmp_path, gather, encod
     lock.write_text(lock_text([wheel(own)]), encoding, newline="\r\n")
     own.with_name(f"._{own.name}").write_bytes(b"\0\5\26\7")
     assert gather(tmp_path, lock=lock).keys() == {own.name}
-    with pytest.raises(RequestInvalid, match="second download"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         gather(own.rename(own.with_stem(f"{own.stem} (1)")))
 
 
@@ -294,7 +295,7 @@ async def test_a_full_disk_keeps_its_reserve_and_is_not_blamed_on_the_wheel(tmp_
 
     settings = SimpleNamespace(disk_reserve_bytes=0)
     folders = Folders(tmp_path / "packages", SimpleNamespace(read=read, settings=settings))
-    with pytest.raises(StorageFull, match="make room"):
+    with pytest.raises(StorageFull, check=transcribed()):
         await folders.make([wheel(path)])
     assert not list(folders.directory.iterdir())
     settings.disk_reserve_bytes = 1 << 62

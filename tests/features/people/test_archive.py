@@ -19,6 +19,7 @@ from node.features.people import pages
 from node.features.people.archive import Archive
 from node.features.people.walking import json_of, texts_of
 from tests.property.workflow.test_values_pass import json_values
+from tests.transcripts import transcribed
 from thaiyyal.client import Client, Unreachable
 from workflow import codec
 from workflow.values import from_json
@@ -74,7 +75,7 @@ async def test_a_stream_that_a_proxy_ends_early_replaces_no_file(tmp_path: Path)
 
     (tmp_path / "a.zip").write_text("earlier")
     async with test_utils.RawTestServer(half) as server, Client(f"127.0.0.1:{server.port}") as client:
-        with pytest.raises(Unreachable, match="broke off"):
+        with pytest.raises(Unreachable, check=transcribed()):
             await client.people.export("ann", tmp_path / "a.zip")
     assert os.listdir(tmp_path) == ["a.zip"]
     assert (tmp_path / "a.zip").read_text() == "earlier"

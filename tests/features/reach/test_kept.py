@@ -15,6 +15,7 @@ from node.features.reach.wording import to_change, without_secrets
 from node.rights.judge import Verdict
 from node.rights.rules import read
 from node.rights.steps import StepJudge, StepName
+from tests.transcripts import transcribed
 
 
 def seen(thing: str, *, tenant="shop", workflow="w", step="s", refused=False, count=1) -> Sighting:
@@ -174,7 +175,7 @@ def test_the_rule_for_a_folder_is_told_with_the_offer_that_it_needs():
 
 
 def test_a_step_that_was_sent_along_is_told_that_a_registered_workflow_has_its_own_rights():
-    assert "run it by its id" in to_change(StepName("shop", "", "s"), "connect", "db:1", Verdict("no"))
+    assert to_change(StepName("shop", "", "s"), "connect", "db:1", Verdict("no")) == transcribed()
     assert "run it by its id" not in to_change(StepName("shop", "w", "s"), "connect", "db:1", Verdict("no"))
 
 

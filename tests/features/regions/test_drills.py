@@ -13,6 +13,7 @@ from node.features.regions.drills.phases import hold_s_max, prepare_s_max
 from node.features.regions.drills.words import PATIENCE_S
 from node.features.regions.questions import BeginDrill, DrainRegion, StopDrill, doings
 from tests.features.regions.drill_rig import PLANS, SITES, world_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.plans import done
 
@@ -88,7 +89,7 @@ async def test_it_waits_for_a_write_and_for_what_the_leader_has_sent_itself(tmp_
         pool = world.all()[world.where(id)[0]].pool
         pool.finish(next(iter(pool.frames)), done(PLANS["long"], 0))
         await asyncio.sleep(5)
-        assert "it waits for the audit stream siem; all writes wait" in detail(world)
+        assert detail(world) == transcribed("siem")
         world.sends = ""
         assert (await world.report()).outcome == "completed"
 
@@ -102,7 +103,7 @@ async def test_it_ends_early_when_a_voter_elsewhere_dies_and_nothing_can_be_comm
         world.kill("ap1")
         await world.when(lambda: not world.silent, within_s=1.0)
         drill = await world.report()
-        assert (drill.outcome, drill.reason) == ("ended_early", "voter ap1 of ap has failed")
+        assert (drill.outcome, drill.reason) == ("ended_early", transcribed("ap1", "ap"))
 
 
 @virtual
@@ -129,7 +130,7 @@ async def test_a_leader_that_comes_after_its_time_does_not_call_a_broken_silence
         world.elect("eu1")
         drill = await world.report()
         assert drill.outcome == "ended_early"
-        assert drill.reason == "the leader lost its majority, and told us1, us2 to speak again"
+        assert drill.reason == transcribed("us1, us2")
 
 
 @virtual
@@ -166,7 +167,7 @@ async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_pa
     async with world_of(tmp_path) as world:
         world.hard_of_hearing = {"us2"}
         await world.drill("us")
-        assert (await world.report()).reason == "it waited 60 s in vain for an answer of us2"
+        assert (await world.report()).reason == transcribed("60 s", "us2")
         world.hard_of_hearing = set()
         await world.drill("us", 600)
         await world.until(lambda: world.row.phase == "silent")
@@ -176,7 +177,7 @@ async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_pa
         drill = await world.report()
         assert (drill.outcome, drill.reason, world.silent) == (
             "ended_early",
-            "us2 did not fall silent",
+            transcribed("us2"),
             set(),
         )
 
@@ -197,7 +198,7 @@ async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_erro
         await world.when(lambda: world.row.writes == "ending")
         assert (await StopDrill("eu").answer(world.coordinator, False)).phase == "ended"
         assert (await StopDrill("eu").answer(world.coordinator, True)).outcome == "stopped"
-        with pytest.raises(NotFound, match="no drill of eu runs"):
+        with pytest.raises(NotFound, check=transcribed("eu")):
             await StopDrill("eu").answer(world.coordinator, False)
         await world.drill("eu", 600)
         await world.when(lambda: world.row.took_over)
@@ -212,14 +213,14 @@ async def test_it_is_refused_at_once_with_the_reason(tmp_path):
         for for_s in (9.9, 3601, -1, math.nan, math.inf):
             with pytest.raises(RequestInvalid, match="a drill lasts 10 s to 60 min"):
                 await world.drill("eu", for_s)
-        with pytest.raises(NotFound, match="there is no region 'mars'; there are: ap, eu, us"):
+        with pytest.raises(NotFound, check=transcribed("mars", "ap, eu, us")):
             await world.drill("mars")
         world.kill("us2")
-        with pytest.raises(Conflict, match=r"2 of 5 voters would be left, and 3 are needed\. Bring us2 back"):
+        with pytest.raises(Conflict, check=transcribed("2", "5", "3", "us2")):
             await world.drill("eu")
         first = await BeginDrill("ap", 10, "once").answer(world.coordinator, False)
         assert (await BeginDrill("ap", 10, "once").answer(world.coordinator, True)).number == first.number
-        with pytest.raises(Conflict, match="only one drill runs at a time: the drill of ap runs"):
+        with pytest.raises(Conflict, check=transcribed("ap")):
             await world.drill("us")
         assert (await world.report()).outcome == "completed", "a voter that was missing before is no news"
 

@@ -26,6 +26,7 @@ from node.features.regions.drills.viewing import DrillView
 from node.features.regions.overview.picture import Seen, Stand, picture_of
 from node.features.regions.overview.render import regions_object
 from node.sites import MAY_BE_CUT_OFF, Site
+from tests.transcripts import transcribed
 from thaiyyal import regions as client_regions
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.errors import ApiError, Unreachable
@@ -92,7 +93,7 @@ async def test_the_table_has_a_row_and_a_column_for_each_region() -> None:
         "eu-west   4      2       yes    1,204    -        81 ms    152 ms",
         "us-east   4      2              980      81 ms    -        201 ms",
         "ap-south  1      1 (witness)    0        152 ms   201 ms   -",
-        "survives the loss of any region · a commit takes 84 ms",
+        transcribed("84 ms"),
     ]
 
 
@@ -120,28 +121,25 @@ async def test_nodes_that_name_no_region_are_no_region_until_another_names_one()
         "eu",
         "no region",
     ]
-    assert mixed.verdict == "does not survive the loss of the nodes without a region or eu"
+    assert mixed.verdict == transcribed("eu")
 
 
 async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -> None:
     found = await view(down("eu-west", "ap-south"), Seen(), None, here="us-east")
     assert (found.survives_any_loss, found.commit_ms, lines.remarks(found)) == (None, None, [])
-    assert found.verdict == (
-        "no leader answers: this is what a node in us-east sees, and it reaches no node of eu-west or ap-south; "
-        "either us-east is cut off, or all others are lost"
-    )
+    assert found.verdict == (transcribed("us-east", "eu-west", "ap-south"))
 
 
 async def test_a_drained_region_that_is_stopped_is_not_called_lost() -> None:
     drain = DrainView("us-east", True, NOW, "ann", True)
     found = await view(down("us-east"), changed(SEEN, drains=[drain]), WITHOUT_US)
-    assert lines.status_line(found).endswith(" · us-east is away · us-east is drained")
+    assert lines.status_line(found) == transcribed("· us-east")
     assert "us-east is away: none of its nodes is up" in lines.remarks(found)
 
 
 async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:
     found = await view(seen=changed(SEEN, drills=[drill("returning")]))
-    assert lines.remarks(found) == ["the drill of us-east is ending"]
+    assert lines.remarks(found) == [transcribed("us-east")]
 
 
 # ---- doctor -------------------------------------------------------------------------------------------------------
@@ -178,7 +176,7 @@ async def test_doctor_finds_nothing_in_three_regions_that_are_well() -> None:
 async def test_doctor_names_a_lost_region_once_and_says_what_is_missing() -> None:
     found = await told(down("us-east"), SEEN, WITHOUT_US)
     assert found.keys() == {"losses survived", "regions", "lost region"}
-    assert found["lost region"].text == "us-east is lost or cut off: none of its 4 nodes is up"
+    assert found["lost region"].text == transcribed("us-east", "4")
     assert found["regions"].what_to_do == "start us0 and us1 again."
     stands = [each._replace(is_up=False) if each.id == "eu3" else each for each in down("us-east")]
     assert (await told(stands, SEEN, WITHOUT_US))["nodes"].text == "eu3 at  is down"
@@ -188,7 +186,7 @@ async def test_doctor_tells_a_drill_as_one_unless_another_voter_is_down_too() ->
     seen = changed(SEEN, drills=[drill("silent")])
     found = await told(down("us-east"), seen, WITHOUT_US)
     assert found.keys() == {"drill"}
-    assert "regions drill us-east --end" in found["drill"].what_to_do
+    assert found["drill"].what_to_do == transcribed("us-east --end")
     assert {"regions", "lost region"} <= (await told(down("us-east", "ap-south"), seen, WITHOUT_US)).keys()
 
 
@@ -197,8 +195,8 @@ async def test_doctor_names_the_drill_for_which_tasks_wait(region: str, advises_
     engine = {"waiting_reasons": [{"waiting": 3, "workers_fitting": 0, "region": region}]}
     seen = changed(SEEN, drills=[drill("silent")])
     found = (await told(down("us-east"), seen, WITHOUT_US, engine=engine))["queues"]
-    assert found.text.endswith(f"in region {region} while the drill of us-east runs")
-    assert "regions drill us-east --end" in found.what_to_do
+    assert found.text == transcribed(region, "us-east")
+    assert found.what_to_do == transcribed("us-east --end")
     assert ("Start a node" in found.what_to_do) == advises_a_node
 
 
@@ -206,13 +204,13 @@ async def test_doctor_without_a_leader_warns_of_a_second_cluster_before_it_names
     found = await told(down("us-east", "ap-south"), Seen())
     assert found["leader"].what_to_do.startswith(MAY_BE_CUT_OFF)
     alike = [each._replace(site=Site()) for each in down("us-east", "ap-south")]
-    assert (await told(alike, Seen()))["leader"].what_to_do.startswith("Start the missing voters")
+    assert (await told(alike, Seen()))["leader"].what_to_do == transcribed()
 
 
 async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
     found = await told(down("eu-west", "ap-south"), Seen(is_silent=True))
     assert found.keys() == {"regions"}
-    assert found["regions"].text.endswith("which is silent in a drill")
+    assert found["regions"].text == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -227,10 +225,10 @@ async def test_doctor_warns_of_a_drain_that_is_old_or_holds_steps(
 
 
 async def test_doctor_warns_of_nodes_without_a_region_and_of_all_that_is_wrong_with_home() -> None:
-    assert "x names none" in (await told([*STANDS, Stand("x", Site(), True, False)]))["no region"].text
+    assert (await told([*STANDS, Stand("x", Site(), True, False)]))["no region"].text == transcribed("x")
     assert (await told(outlook=changed(WELL, warnings=["they disagree"])))["home"].text == "they disagree"
     away = changed(SEEN, leader_id="us0")
-    assert (await told(seen=away))["home"].text == "the leader stands in us-east, away from its home eu-west"
+    assert (await told(seen=away))["home"].text == transcribed("us-east", "eu-west")
     drain = DrainView("eu-west", True, NOW)
     assert await told(seen=changed(away, drains=[drain])) == {}
 
@@ -267,7 +265,7 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
     monkeypatch.setattr(client_regions, "_LOOK_S", 0.0)
     monkeypatch.setattr(client_regions, "_unheard_s_max", -11.0)
     calls = RegionCalls(Answers(with_drill("silent", leader_id=None)))
-    with pytest.raises(Unreachable, match="ask a node of another region"):
+    with pytest.raises(Unreachable, check=transcribed()):
         [each async for each in calls.follow((await calls.view()).drills[0])]
 
 

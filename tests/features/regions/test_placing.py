@@ -25,6 +25,7 @@ from node.features.schedules.triggers.board import Needs, nodes_for
 from raft.errors import Overloaded
 from tests.features.regions.drill_rig import PLANS as DRILL_PLANS
 from tests.features.regions.drill_rig import world_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
@@ -115,7 +116,7 @@ async def test_a_step_waits_for_its_region_while_other_nodes_are_free_and_why_sa
         assert [cluster.where(id) for id in ids] == [["east"]] * 10 + [[]]
         reason = await why(cluster, ids[-1])
         assert (reason.code, reason.detail["region"]) == ("workers_full", "us-east")
-        assert reason.text.startswith("no node of region us-east is free")
+        assert reason.text == transcribed("us-east")
         assert "--region us-east" in reason.to_change
 
         leader = cluster.coordinator.leader
@@ -132,9 +133,9 @@ async def test_why_names_the_regions_that_there_are_and_one_that_is_away(tmp_pat
     async with spread(tmp_path, behave=stays) as cluster:
         reason = await why(cluster, await started(cluster, "slip"))
         assert (reason.code, reason.detail["regions"]) == ("no_region", ["eu-west", "us-east"])
-        assert "did you mean us-east?" in reason.to_change
+        assert reason.to_change == transcribed("us-east")
         late = await cluster.ended(await cluster.start("in time"))
-        assert late.error.message.endswith("takes queue 'default' in region mars")
+        assert late.error.message == transcribed("default", "mars")
 
         write = await started(cluster, "east write")
         cluster.workers["east"].restart()
@@ -158,7 +159,7 @@ async def test_a_drained_region_ends_what_it_has_and_gets_no_more_whoever_leads(
             assert cluster.where(await started(cluster, "wish")) in (["v1"], ["v2"])
             reason = await why(cluster, required)
             assert (reason.code, "drained by ada" in reason.text) == ("region_drained", True)
-            assert reason.to_change.startswith("thaiyyal-node regions undrain us-east")
+            assert reason.to_change == transcribed("us-east")
         finish(cluster, "east")
         assert (await cluster.ended(running)).status == "completed"
         await cluster.coordinator.propose(rows.DrainRegion("us-east", False, "ada"))
@@ -197,7 +198,7 @@ async def test_a_drill_keeps_writes_out_of_its_region_also_those_that_waited(tmp
 
         await cluster.coordinator.propose(rows.HoldWrites(1, "ending"))
         held = await started(cluster, "write")
-        assert "holds all writes for a moment" in (await why(cluster, held)).text
+        assert (await why(cluster, held)).text == transcribed()
         await cluster.coordinator.propose(rows.WindUpDrill(1, "called_off", "enough"))
         if cluster.coordinator.state.regions.drill is not None:
             await cluster.coordinator.propose(rows.EndDrill(1, ()))

@@ -16,6 +16,7 @@ from node.features.migrations.bridge import bridge_of
 from node.features.optimizing.patches import patched, set_field
 from node.worker.means import Means
 from tests.level2_rig import level2
+from tests.transcripts import Transcribed, transcribed
 from workflow.definition import LoadError
 from workflow.findings import findings
 from workflow.node_labels import stand_in
@@ -69,26 +70,26 @@ def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: 
 @pytest.mark.parametrize(
     ("written", "said"),
     [
-        ({"region": "US East"}, "policy.region: 'US East' is no name of a region"),
-        ({"region": ""}, "is no name of a region"),
-        ({"region": "a" * 33}, "1 to 32 small letters"),
-        ({"region": 5}, "must be the name of one region"),
-        ({"region": ["a", "b"]}, 'for several write "prefer"'),
-        ({"prefer": "us-east"}, "policy.prefer: must be a list of 1 to 7 regions"),
-        ({"prefer": []}, "must be a list"),
-        ({"prefer": ["a", ["b"]]}, "must be a list"),
-        ({"prefer": list("abcdefgh")}, "must be a list"),
-        ({"prefer": {"zone": "a"}}, "a label is wished by"),
-        ({"prefer": ["a,b"]}, "is no name of a region"),
-        ({"prefer": ["a", "b", "a"]}, "names a twice"),
-        (EAST | BOTH, "policy.prefer: does not go with region"),
+        ({"region": "US East"}, transcribed("policy.region", "US East")),
+        ({"region": ""}, transcribed()),
+        ({"region": "a" * 33}, transcribed("32")),
+        ({"region": 5}, transcribed()),
+        ({"region": ["a", "b"]}, transcribed()),
+        ({"prefer": "us-east"}, transcribed("policy.prefer", "7")),
+        ({"prefer": []}, transcribed()),
+        ({"prefer": ["a", ["b"]]}, transcribed()),
+        ({"prefer": list("abcdefgh")}, transcribed()),
+        ({"prefer": {"zone": "a"}}, transcribed()),
+        ({"prefer": ["a,b"]}, transcribed()),
+        ({"prefer": ["a", "b", "a"]}, transcribed()),
+        (EAST | BOTH, transcribed("policy.prefer")),
     ],
 )
-def test_what_is_no_region_or_no_list_of_them_is_refused(written: Any, said: str, level: int) -> None:
+def test_what_is_no_region_or_no_list_of_them_is_refused(written: Any, said: Transcribed, level: int) -> None:
     for drawn in (flow(written, level=level), flow(None, whole=written)):
         with pytest.raises(LoadError) as raised:
             plan_of(drawn)
-        assert said in raised.value.problems[0].message
+        assert raised.value.problems[0].message == said
     assert len(written) == 2 or not jsonschema.Draft202012Validator(policy_schema()).is_valid(written)
 
 
@@ -101,7 +102,7 @@ def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires() -
             plan_of(flow(other, whole=EAST))
         [problem] = raised.value.problems
         assert problem.path == f"nodes[0].policy.{name}"
-        assert "the whole workflow runs in us-east" in problem.message
+        assert problem.message == transcribed("us-east")
 
 
 @pytest.mark.parametrize("level", [None, 1])
@@ -176,11 +177,11 @@ def test_a_check_before_the_start_names_the_regions_that_there_are() -> None:
     ):
         [found] = checked(drawn).found
         assert (found.code, found.path) == ("no_region", path)
-        assert found.message == "no node stands in region us-est; the cluster has eu-west, us-east"
-        assert "did you mean us-east?" in found.advice
+        assert found.message == transcribed("us-est", "eu-west, us-east")
+        assert found.advice == transcribed("us-east")
     wished = checked(flow({"prefer": ["mars", "us-east"]}))
     assert (wished.found, [each.path for each in wished.warnings]) == ([], ["nodes[0].policy.prefer"])
     [found] = checked(flow(EAST), rests=True).found
-    assert (found.code, "regions undrain us-east" in found.advice) == ("workers_paused", True)
+    assert (found.code, found.advice) == ("workers_paused", transcribed("us-east"))
     [found] = checked(flow(EAST | {"labels": {"zone": "a"}})).found
     assert "--labels zone=a --region us-east" in found.advice

@@ -12,6 +12,7 @@ from node.features import schema
 from node.features.backup.state import BeginAgain
 from node.features.regions import state as r
 from node.sites import Site
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.test_members import HASH, answer, member, token
 
@@ -78,38 +79,35 @@ def test_of_two_drains_at_once_the_second_is_refused_as_a_witness_does_not_lead(
     machine = spread()
     first, second = machine.do(drain("eu"), drain("us")).answers
     assert isinstance(first, Drained)
-    assert second.message == (
-        "us cannot be drained: it is the last region that can lead (a witness does not). "
-        "First undrain eu, or bring up a voter in another region"
-    )
+    assert second.message == (transcribed("us", "eu"))
 
 
 def test_the_last_region_that_runs_tasks_is_not_drained_and_those_that_are_down_do_not_count():
     machine = spread()
     machine.do(c.PauseMember("us1", True, "ann", ""))
-    assert "the last region that runs tasks" in refused(machine, drain("eu"))
+    assert refused(machine, drain("eu")) == transcribed()
     machine.do(c.PauseMember("us1", False, "ann", ""), c.MemberDown("us1"))
-    assert "the last region that can lead" in refused(machine, drain("eu"))
-    assert "none of its nodes is up" in refused(machine, drill("us"))
+    assert refused(machine, drain("eu")) == transcribed()
+    assert refused(machine, drill("us")) == transcribed()
 
 
 def test_an_unknown_region_the_only_one_and_a_cluster_without_any_are_refused():
-    assert refused(spread(), drain("mars")) == "not_found: there is no region 'mars'; there are: ap, eu, us"
+    assert refused(spread(), drain("mars")) == transcribed("not_found", "mars", "ap, eu, us")
     assert refused(spread(), drain("", False)).startswith("not_found")
     plain, alone = Machine(), Machine()
     join(plain, "n1", Site())
     join(alone, "n1", Site("eu"))
     for command in (drain("eu"), drill("eu")):
-        assert "this cluster has no regions: start its nodes with --region" in refused(plain, command)
-        assert "it is the only region" in refused(alone, command)
+        assert refused(plain, command) == transcribed("--region")
+        assert refused(alone, command) == transcribed()
 
 
 def test_in_a_drill_nothing_is_drained_and_no_drill_leaves_only_drained_regions():
     machine = spread()
     machine.do(drill("ap"))
-    assert "the drill of ap runs" in refused(machine, drain("eu"))
+    assert refused(machine, drain("eu")) == transcribed("ap")
     machine.do(r.StopDrill("ap", "ann"), drain("us"))
-    assert "eu cannot be drilled: it is the last region that can lead" in refused(machine, drill("eu"))
+    assert refused(machine, drill("eu")) == transcribed("eu")
 
 
 def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_changes():
@@ -122,7 +120,7 @@ def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_chan
         return regions.takes_writes("eu"), regions.takes_writes("us"), regions.no_write_is_out
 
     assert after(drill("eu")) == (False, True, False)
-    assert "handed out meanwhile" in refused(machine, r.HoldWrites(1, "ended"))
+    assert refused(machine, r.HoldWrites(1, "ended")) == transcribed()
     assert after(r.HoldWrites(1, "ending")) == (False, False, False)
     assert after(r.HoldWrites(1, "ended")) == (False, False, True)
     assert after(r.FallSilent(1)) == (False, False, True)
@@ -134,10 +132,10 @@ def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_chan
 def test_a_step_of_a_drill_that_a_person_has_ended_meanwhile_changes_nothing():
     machine = spread()
     machine.do(drill("eu"), r.StopDrill("eu", "ann"), drill("eu"))
-    assert "drill 1 is not preparing any more" in refused(machine, r.FallSilent(1))
+    assert refused(machine, r.FallSilent(1)) == transcribed("1")
     machine.do(r.FallSilent(2), r.StopDrill("eu", "ann"))
     refused(machine, r.WindUpDrill(2, "completed", "it lasted"))
-    assert answer(machine, r.StopDrill("eu", "bob")).reason == "ann ended it"
+    assert answer(machine, r.StopDrill("eu", "bob")).reason == transcribed("ann")
 
 
 def test_only_the_last_drills_are_kept():

@@ -11,6 +11,7 @@ from node.features.releases.background import look
 from tests.decisions_rig import ask, deciding
 from tests.releases_rig import FAILS, HANGS, calling, giving, refused
 from tests.ssh_keys import Key
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import raise_level
 from thaiyyal.client import Start
 
@@ -63,14 +64,14 @@ async def test_a_held_version_starts_by_its_number_or_a_label_only(art):
     ]
     assert [(await art.get_workflow(name)).version for name in ("order", "order@staging")] == [1, 2]
     said = await refused(gets(art, "order@9"), "not_found")
-    assert said == "workflow 'order' has no version 9; versions: 1 to 2; labels: live (1), staging (2)"
+    assert said == transcribed("order", "9", "2", "live (1), staging (2)")
     await refused(gets(art, "order@2", version=1), "invalid_value")
 
 
 async def test_a_workflow_without_live_is_started_by_version_until_one_is_released(art):
     await register(art, giving(5), "new", hold=True)
     assert "start new@1" in await refused(gets(art, "new"), "not_found")
-    assert "without steps" in await refused(art.releases.release("new@1", steps=[5]), "conflict")
+    assert await refused(art.releases.release("new@1", steps=[5]), "conflict") == transcribed()
     await art.releases.release("new@1")
     assert await gets(art, "new") == 5
 
@@ -105,7 +106,7 @@ async def test_versions_from_before_the_level_are_known_by_their_meaning_afterwa
             art.releases.rollback("order"),
             gets(art, "order@a"),
         ):
-            assert "feature level 10" in await refused(call, "conflict")
+            assert await refused(call, "conflict") == transcribed("10")
         await raise_level(node.level2.engine, 10)
         assert (await register(art, giving(1, viewport={}))).version == await gets(art) == 1
 
@@ -123,7 +124,7 @@ async def test_a_pipeline_does_not_undo_a_rollback(art):
     assert (move.from_version, move.to_version, move.by, move.reason) == (2, 1, "jwt:art", "wrong tax")
     assert (await register(art, giving(2))).turned_back
     assert await gets(art) == 1
-    assert "none to go back to" in await refused(art.releases.rollback("order"), "conflict")
+    assert await refused(art.releases.rollback("order"), "conflict") == transcribed()
     await art.releases.release("order@2")
     assert await gets(art) == 2
 
@@ -133,15 +134,15 @@ async def test_a_rollback_that_is_sent_twice_goes_back_once(node, art):
         await register(art, giving(number))
     for _ in range(2):
         assert (await ask(node, ART, "POST", f"{ORDER}/rollback", **{"Idempotency-Key": "k"}))[0] == 200
-    assert "is at version 2" in await refused(art.releases.rollback("order", if_version=3), "conflict")
+    assert await refused(art.releases.rollback("order", if_version=3), "conflict") == transcribed("2")
     assert await gets(art) == 2
 
 
 async def test_while_a_release_runs_nothing_else_moves_its_label(art):
     await art.releases.release("order@2", steps=[5])
-    assert "release of order@2" in await refused(register(art, giving(3)), "conflict")
+    assert await refused(register(art, giving(3)), "conflict") == transcribed("order@2")
     await register(art, giving(3), hold=True)
-    assert "release of order@2" in await refused(art.releases.release("order@3"), "conflict")
+    assert await refused(art.releases.release("order@3"), "conflict") == transcribed("order@2")
 
 
 async def test_people_hold_a_release_and_let_it_go_on(art):
@@ -211,13 +212,13 @@ async def test_callers_that_break_are_named_and_force_goes_on(art):
     await refused(register(art, needs, check_callers=True), "callers_break")
     found = (await register(art, needs, check_callers=True, hold=True)).compatibility
     assert [(each.caller, each.step, each.why) for each in found.callers] == [
-        ("shop@1", "call", "does not give tax")
+        ("shop@1", "call", transcribed("tax"))
     ]
     assert await art.releases.compatibility("order", workflow=needs) == found
     await refused(art.releases.release("order@3"), "callers_break")
-    assert "no input 'txa'" in await refused(
+    assert await refused(
         art.releases.release("order@3", steps=[5], by_key="inputs.txa"), "conflict"
-    )
+    ) == transcribed("txa")
     assert (await art.releases.release("order@3", force=True)).compatibility == found
 
 
@@ -376,7 +377,7 @@ async def test_a_caller_that_gives_what_is_gone_is_named_and_goes_on_working(art
     await register(art, giving(3, inputs={"tax": {}, "net": {}}))
     await register(art, calling("order", {"tax": 1}), "shop")
     [caller] = (await register(art, giving(4, inputs={"net": {}}), check_callers=True)).compatibility.callers
-    assert (caller.why, caller.certain) == ("still gives tax", False)
+    assert (caller.why, caller.certain) == (transcribed("tax"), False)
     assert (await gets(art, "shop"))["value"] == 4
 
 
@@ -421,7 +422,7 @@ async def test_a_schedule_has_to_fit_both_versions_of_a_release(node, art):
     await register(art, giving(3, inputs={"tax": {"required": True}}), hold=True)
     await art.releases.release("order@3", steps=[5])
     schedule = {"workflow": "order", "when": {"cron": "0 0 1 1 *"}}
-    assert "'tax' is required" in (await ask(node, ART, "PUT", "/v1/schedules/s", schedule))[1]["detail"]
+    assert (await ask(node, ART, "PUT", "/v1/schedules/s", schedule))[1]["detail"] == transcribed("tax")
 
 
 async def test_an_urgent_call_that_moved_nothing_is_not_shown_with_a_later_move(node, art):

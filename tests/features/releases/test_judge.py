@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.judge import compared_with, release_s_max, slow_after_s, verdict, wilson
 from node.coordinator.state.releases import HELD, Release, Tally, Terms
+from tests.transcripts import transcribed
 
 RELEASE = Release(1, "live", 7, 8, Terms((500, 10_000), 60.0, 30), 0.0, "ann", "", Tally(500), 0.0)
 
@@ -20,30 +21,30 @@ def test_the_interval_is_what_newcombe_published(count, of, low, high):
 @pytest.mark.parametrize(
     ("old", "new", "now", "action", "why"),
     [
-        (Tally(500), Tally(), 1e6, "", "0 of 30 are judged, none has started"),
-        (Tally(500), Tally(29), 60, "", "29 of 30"),
-        (Tally(500), Tally(30), 59, "", "time"),
-        (Tally(500), Tally(30), 60, "grow", "version 8 has 0 bad of 30"),
-        (Tally(450, 50), Tally(27, 3), 60, "grow", ""),
-        (Tally(450, 50), Tally(24, 6), 60, "", "a clear difference"),
-        (Tally(450, 50), Tally(23, 7), 60, "", "a clear difference"),
-        (Tally(450, 50), Tally(22, 8), 1, "turn_back", "8 bad of 30 (8 failed)"),
-        (Tally(500), Tally(0, 0, 1, 1, 1), 1, "turn_back", "1 with dead letters, 1 terminated, 1 too slow"),
-        (Tally(500), Tally(0, 2), 1, "", "2 of 30"),
+        (Tally(500), Tally(), 1e6, "", transcribed("0", "30")),
+        (Tally(500), Tally(29), 60, "", transcribed("29 of 30")),
+        (Tally(500), Tally(30), 59, "", transcribed()),
+        (Tally(500), Tally(30), 60, "grow", transcribed("version 8 has 0 bad of 30")),
+        (Tally(450, 50), Tally(27, 3), 60, "grow", transcribed()),
+        (Tally(450, 50), Tally(24, 6), 60, "", transcribed()),
+        (Tally(450, 50), Tally(23, 7), 60, "", transcribed()),
+        (Tally(450, 50), Tally(22, 8), 1, "turn_back", transcribed("8", "30 (8")),
+        (Tally(500), Tally(0, 0, 1, 1, 1), 1, "turn_back", transcribed("1", "1 terminated, 1")),
+        (Tally(500), Tally(0, 2), 1, "", transcribed("2 of 30")),
         # the wide interval of a few lets nothing pass
-        (Tally(2), Tally(20, 10), 60, "", "a clear difference"),
-        (Tally(), Tally(30), 60, "grow", "version 7 has no executions"),
-        (Tally(), Tally(0, 15), 1, "turn_back", ""),
+        (Tally(2), Tally(20, 10), 60, "", transcribed()),
+        (Tally(), Tally(30), 60, "grow", transcribed("7")),
+        (Tally(), Tally(0, 15), 1, "turn_back", transcribed()),
         # successes take days, failures a moment
-        (Tally(980, 20), Tally(0, 3, under_way=150), 1, "", "3 of 30"),
-        (Tally(0, 40, under_way=2000), Tally(0, 40), 60, "turn_back", ""),
-        (Tally(500), Tally(3), release_s_max, "expire", "after 30 days"),
+        (Tally(980, 20), Tally(0, 3, under_way=150), 1, "", transcribed("3 of 30")),
+        (Tally(0, 40, under_way=2000), Tally(0, 40), 60, "turn_back", transcribed()),
+        (Tally(500), Tally(3), release_s_max, "expire", transcribed("30")),
     ],
 )
 def test_a_release_grows_stays_or_turns_back(old, new, now, action, why):
     found = verdict(RELEASE, old, new, now, now)
     assert found.action == action
-    assert why in found.why
+    assert found.why == why
 
 
 def test_a_held_release_grows_no_more_and_still_turns_back():

@@ -14,6 +14,7 @@ from node.errors import Conflict
 from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.level2_rig import level2
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 BANK = """@id("bank")
@@ -149,7 +150,7 @@ async def test_why_tells_what_a_step_may_do_and_what_else_decides(node):
         assert (found["answer"], found["rules"]) == (answer, rules), (step, thing)
         assert [note in each for each in found["notes"]] == [True] * bool(note), found["notes"]
     await put(node, "")
-    assert "there are no walls" in (await why(node, "refund/pay_out", "write", "/data"))[1]["notes"][0]
+    assert (await why(node, "refund/pay_out", "write", "/data"))[1]["notes"][0] == transcribed()
 
 
 async def test_why_refuses_what_names_no_step_or_thing_and_who_may_not_read_the_workflow(node):
@@ -207,25 +208,25 @@ async def noted(node: Deciding, text: str, who: str = ADA) -> list[str]:
 
 async def test_no_note_tells_of_a_workflow_that_the_caller_may_not_read(node):
     await put(node, kept_from_eve("workflows:read"))
-    assert await noted(node, permitting("refund/x")) == ["version 2 of refund has no step x"]
+    assert await noted(node, permitting("refund/x")) == [transcribed("2", "refund", "x")]
     assert await noted(node, permitting("refund/x"), EVE) == []
 
 
 async def test_steps_of_level_1_are_known_however_its_keys_are_written(node):
     await register(node, "up", {"Nodes": [{"ID": "a", "type": "number", "data": {"value": 1}}], "edges": []})
-    assert await noted(node, permitting("up/a", "up/b")) == ["version 1 of up has no step b"]
+    assert await noted(node, permitting("up/a", "up/b")) == [transcribed("b")]
 
 
 async def test_a_note_says_when_not_all_workflows_were_looked_up(node):
     notes = await noted(node, permitting(*(f"w{number:03}/a" for number in range(103))))
     assert notes[99:] == [
-        "no workflow w099 is registered",
-        "of the 103 workflows that are named, 100 were looked up",
+        transcribed("w099"),
+        transcribed("103", "100"),
     ]
 
 
 async def test_rules_about_steps_wait_for_a_cluster_whose_nodes_all_know_them():
     async with level2(level=6) as it:
-        with pytest.raises(Conflict, match=r"the rule 'bank' is about steps; .*level 7"):
+        with pytest.raises(Conflict, check=transcribed("bank", "7")):
             await PutRules("default", BANK).answer(it.engine, False)
         await PutRules("default", kept_from_eve("workflows:read")).answer(it.engine, False)

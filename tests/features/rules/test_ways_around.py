@@ -11,6 +11,7 @@ import aiohttp
 import pytest
 
 from tests.decisions_rig import Deciding, ask, deciding, token
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 PLAIN = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}]}
@@ -155,7 +156,7 @@ async def test_a_rule_that_fails_refuses_with_a_code_of_its_own(node: Deciding) 
 async def test_a_refusal_names_the_command_that_asks_for_the_role(node: Deciding) -> None:
     await put(node, SUPPORT)
     _, refused = await ask(node, "sue support", "POST", "/v1/executions", {"workflow_id": "refund"})
-    assert "`thaiyyal-node access ask operator --workflow refund --for 2h --why REASON`" in refused["detail"]
+    assert refused["detail"] == transcribed("operator --workflow refund --for 2h --why")
 
 
 @pytest.mark.parametrize(

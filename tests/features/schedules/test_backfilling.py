@@ -15,6 +15,7 @@ from node.features.schedules.deciding import SCHEDULES
 from node.features.schedules.rows import BACKFILLS
 from node.features.schedules.starting import filled
 from tests.features.schedules.rig import scheduled
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.unit.coordinator.plans import failed
 from workflow import codec
@@ -88,5 +89,5 @@ async def test_whoever_asked_for_a_backfill_has_started_its_runs(tmp_path):
 
 
 def test_inputs_that_this_version_cannot_read_are_refused_and_end_no_node():
-    with pytest.raises(RequestInvalid, match="unknown function"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         filled(codec.encode({"at": "{{ moonrise(schedule.time) }}"}), {})

@@ -27,6 +27,7 @@ from node.features.schedules.state import Decide as DecideCommand
 from node.features.schedules.state import PauseSchedule as PauseCommand
 from tests.features.schedules.state_play import TENANT, Play
 from tests.property.coordinator.test_all_tables import contents
+from tests.transcripts import transcribed
 
 SCRIPTS = st.binary(min_size=40, max_size=400)
 A = TENANT, "a"
@@ -165,7 +166,7 @@ def test_a_pause_holds_also_what_the_leader_was_about_to_start():
     play.do(PauseCommand(*A, PLACES.of(play.state)[A].mark, Paused(0.0, "ann", "holidays")))
     play.do(start)
     assert not play.state.executions
-    assert [(line.what, line.reason) for line in play.of(A)] == [("skipped", "paused by ann: holidays")]
+    assert [(line.what, line.reason) for line in play.of(A)] == [("skipped", transcribed("ann", "holidays"))]
 
 
 def test_what_a_run_waits_for_is_over_when_that_is_not_due_in_its_time_any_more():
@@ -192,7 +193,7 @@ def test_whoever_waits_for_a_missed_run_is_told_by_which_command_it_is_made_up_f
     waits = run_of(play, "b")
     assert waits.starter is not None
     why = SCHEDULES.of(play.state).waits_for(play.state, waits, waits.starter)
-    assert why.endswith("schedules run a --time 2023-11-14T22:14:00Z")
+    assert why == transcribed("a --time 2023-11-14T22:14:00Z")
     play.run_now(A, datetime.fromisoformat("2023-11-14T22:14:00Z").timestamp())
     play.end(run_of(play, "a"), well=True)
     assert run_of(play, "b").gate == Gate.OPEN

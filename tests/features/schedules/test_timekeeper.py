@@ -18,6 +18,7 @@ from node.features.schedules.plan import next_step
 from node.features.schedules.questions import ListSchedules
 from node.features.schedules.rows import PLACES
 from tests.features.schedules.rig import TOLD, WORK, scheduled
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.unit.coordinator.plans import done, failed
 from workflow import codec
@@ -151,7 +152,7 @@ async def test_three_failures_in_a_row_pause_it_and_it_says_why(tmp_path):
         assert [(what, count) for what, _, count in await c.log()] == [("started", 1)] * 3 + [("skipped", 3)]
         view = await c.view()
         assert view.paused is not None
-        assert "3 runs in a row have failed" in view.paused.reason
+        assert view.paused.reason == transcribed("3")
         await c.pause(pause=False)
         assert (await c.view()).failures == 0
 
@@ -180,7 +181,7 @@ async def test_closed_days_are_skipped_or_moved_and_two_at_one_moment_are_one_ru
             ("skipped", 1),
             ("started", 1),
         ]
-        assert "closed on" in skips[3].reason
+        assert skips[3].reason == transcribed()
         assert [line.what for line in moves][-1] == "started"
         assert moves[-1].since == moves[2].time
         assert len(c.ended) == 8
@@ -284,15 +285,15 @@ async def test_what_cannot_be_is_refused_and_names_what(tmp_path):
         await c.put("b", when={"cron": "0 * * * *"}, after=["a"])
         with pytest.raises(Conflict, match="a after b after a"):
             await c.put("a", when={"cron": "0 * * * *"}, after=["b"])
-        with pytest.raises(Conflict, match="waited for by b"):
+        with pytest.raises(Conflict, check=transcribed("b")):
             await c.delete("a")
-        with pytest.raises(NotFound, match="no schedule 'c'"):
+        with pytest.raises(NotFound, check=transcribed("'c'")):
             await c.put("b", when={"cron": "0 * * * *"}, after=["c"])
-        with pytest.raises(NotFound, match="no workflow 'gone'"):
+        with pytest.raises(NotFound, check=transcribed("gone")):
             await c.put("b", when={"cron": "0 * * * *"}, tell="gone")
         with pytest.raises(RequestInvalid, match="when"):
             await c.put("b", when={"cron": "0 0 30 2 *"})
-        with pytest.raises(RequestInvalid, match="does not go with `after`"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await c.put("b", when={"cron": "0 * * * *"}, after=["a"], concurrency={"key": "'db'"})
 
 
@@ -304,7 +305,7 @@ async def test_a_workflow_that_is_gone_makes_due_times_missed(tmp_path):
         await c.sleep_until("2023-11-15T01:30Z")
         [line] = await c.lines()
         assert (line.what, line.count) == ("missed", 3)
-        assert "no workflow 'work'" in line.reason
+        assert line.reason == transcribed("work")
 
 
 @virtual
@@ -328,7 +329,7 @@ async def test_what_is_late_does_not_start_once_its_calendar_has_closed(tmp_path
         c.jump(20 * 3600.0)  # to 18:13
         await asyncio.sleep(3.0)
         [line] = await c.lines()
-        assert (line.what, line.reason) == ("missed", "it was late, and then release")
+        assert (line.what, line.reason) == ("missed", transcribed("release"))
 
 
 @virtual

@@ -21,6 +21,7 @@ from node.identity.authority import Authority, make_key_and_csr
 from node.worker.door import Door, Visit
 from node.worker.messages import SegmentKind
 from node.worker.secret_stores import StoresInvalid, hidden_of, read_stores
+from tests.transcripts import transcribed
 
 
 def declared(folder, stores, **environment):
@@ -117,43 +118,43 @@ def test_other_places_stay_as_they_are_written(text):
 @pytest.mark.parametrize(
     ("stores", "words"),
     [
-        ([], "no object of stores"),
-        ({"aws": {"run": ["true"]}}, 'aws: say its "kind"'),
-        ({"vault": {"address": "vault:8200"}}, "vault: address is one such as"),
-        ({"vault": {"address": "https://v", "token": "s.1"}}, "unknown field `token`"),
-        ({"vault": {"address": "https://v", "role": "{tennant}"}}, "not {tennant}"),
-        ({"vault": {"address": "https://v", "ca_file": "absent.pem"}}, "there is no file"),
-        ({"file": {"folder": {"env": "CREDENTIALS_DIRECTORY"}}}, "has no CREDENTIALS_DIRECTORY"),
-        ({"file": {"folder": "of-{tenant}"}}, "the whole name of a folder"),
+        ([], transcribed()),
+        ({"aws": {"run": ["true"]}}, transcribed("aws")),
+        ({"vault": {"address": "vault:8200"}}, transcribed("vault")),
+        ({"vault": {"address": "https://v", "token": "s.1"}}, transcribed("token")),
+        ({"vault": {"address": "https://v", "role": "{tennant}"}}, transcribed("{tennant}")),
+        ({"vault": {"address": "https://v", "ca_file": "absent.pem"}}, transcribed()),
+        ({"file": {"folder": {"env": "CREDENTIALS_DIRECTORY"}}}, transcribed("CREDENTIALS_DIRECTORY")),
+        ({"file": {"folder": "of-{tenant}"}}, transcribed()),
         (
             {"file": {"folder": "a"}, "b": {"kind": "file", "folder": "a/b/{tenant}"}},
-            "is in that of file",
+            transcribed("file"),
         ),
-        ({"command": {"run": ["pass show"]}}, "there is no program 'pass show'"),
-        ({"command": {"run": ["{path}"]}}, "there is no program"),
-        ({"command": {"run": ["true", "{tenant}-{path}"]}}, "so that no two tenants meet"),
-        ({"command": {"run": ["true", "{path}-{tenant}"]}}, "so that no two tenants meet"),
-        ({"vault": {"address": "https://v", "ca_file": "stores.json"}}, "has no certificate in PEM form"),
-        ({"file": {"folder": ""}}, "folder is empty"),
+        ({"command": {"run": ["pass show"]}}, transcribed("pass show")),
+        ({"command": {"run": ["{path}"]}}, transcribed()),
+        ({"command": {"run": ["true", "{tenant}-{path}"]}}, transcribed()),
+        ({"command": {"run": ["true", "{path}-{tenant}"]}}, transcribed()),
+        ({"vault": {"address": "https://v", "ca_file": "stores.json"}}, transcribed()),
+        ({"file": {"folder": ""}}, transcribed()),
     ],
 )
 def test_a_file_of_stores_that_is_wrong_says_where_and_why(tmp_path, stores, words):
     with pytest.raises(StoresInvalid) as refused:
         declared(tmp_path, stores)
-    assert words in str(refused.value)
+    assert str(refused.value) == words
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ('{"file": {"folder": "a", "tenants": ["shop"]},\n "file": {"folder": "b"}}', "has 'file' twice"),
-        ('{"file": {"folder": "a"},\n // the old one\n}', "line 2"),
-        ('{"file": {"folder": "\\ud800"}}', "no name of a file can have"),
+        ('{"file": {"folder": "a", "tenants": ["shop"]},\n "file": {"folder": "b"}}', transcribed("file")),
+        ('{"file": {"folder": "a"},\n // the old one\n}', transcribed("line 2")),
+        ('{"file": {"folder": "\\ud800"}}', transcribed()),
     ],
 )
 def test_a_file_of_stores_is_not_half_read(tmp_path, text, words):
     (tmp_path / "stores.json").write_text(text)
-    with pytest.raises(StoresInvalid, match=words):
+    with pytest.raises(StoresInvalid, check=words):
         read_stores(tmp_path / "stores.json", {})
 
 
@@ -222,14 +223,14 @@ async def test_a_file_is_read_as_people_save_it(files, tmp_path, data, field, fo
 @pytest.mark.parametrize(
     ("data", "field", "words"),
     [
-        (b"p\xe4ssword", "", "no text in UTF-8"),
-        ("s3cret".encode("utf-16-le"), "", "no text in UTF-8"),
-        (b"x" * 65537, "", "more than 65536 bytes"),
-        (b"\n", "", "it is empty"),
-        (b"s3cret", "#a", "no object in JSON"),
-        (b'{"a": "s3cret"}', "#b", "no field b (it has a)"),
-        (json.dumps({"a": [0] * 300}).encode(), "#*", "fields_max"),
-        (None, "", "no ordinary file"),
+        (b"p\xe4ssword", "", transcribed()),
+        ("s3cret".encode("utf-16-le"), "", transcribed()),
+        (b"x" * 65537, "", transcribed("65536")),
+        (b"\n", "", transcribed()),
+        (b"s3cret", "#a", transcribed()),
+        (b'{"a": "s3cret"}', "#b", transcribed("b")),
+        (json.dumps({"a": [0] * 300}).encode(), "#*", transcribed("fields_max")),
+        (None, "", transcribed()),
     ],
     ids=range(8),
 )
@@ -237,13 +238,13 @@ async def test_a_file_that_is_no_secret_fails_with_the_cause(files, tmp_path, da
     path = tmp_path / "all/shop/one"
     os.mkfifo(path) if data is None else path.write_bytes(data)
     found = await files.read(f"file:one{field}")
-    assert words in found
+    assert found == words
     assert "s3cret" not in found
 
 
 async def test_a_folder_that_is_not_mounted_is_waited_for(tmp_path):
     node = Node(tmp_path, {"file": {"folder": "absent/{tenant}"}})
-    assert (await node.read("file:db")).startswith("waits: the secret it: its store file has no folder")
+    assert await node.read("file:db") == transcribed()
 
 
 def program(folder, script, **more):
@@ -308,7 +309,7 @@ async def test_a_program_denies_or_lets_wait_in_its_own_words(tmp_path, script, 
 
 async def test_a_program_that_hangs_is_ended_and_waited_for(tmp_path):
     found = await program(tmp_path, "sleep 60", timeout_s=0.05).read("command:db")
-    assert found.endswith("has not answered within 0.05 s")
+    assert found == transcribed("0.05 s")
 
 
 @contextmanager
@@ -348,7 +349,7 @@ async def test_each_request_names_the_namespace_and_no_other_name_leads_to_vault
     with like_vault(asked) as address:
         node = Node(tmp_path, {"eu": {"kind": "vault", "address": address, "namespace": "eu"}})
         for path in ("sys/mounts", "team/sys/mounts"):
-            assert "that path is Vault's own" in await node.read(f"eu:{path}")
+            assert await node.read(f"eu:{path}") == transcribed()
     paths = ("auth/jwt/login", "sys/internal/ui/mounts/team/sys/mounts", "auth/token/revoke-self")
     assert asked == [("eu", f"/v1/{path}") for path in paths]
 

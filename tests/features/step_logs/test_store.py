@@ -6,6 +6,7 @@ from pathlib import Path
 
 from node.features.step_logs.lines import REFUSALS, Look, StepLine
 from node.features.step_logs.store import LINE_BYTES, LogStore, StepLogSettings
+from tests.transcripts import transcribed
 
 
 def line(number: int, text: str = "hello", *, execution: str = "e1", node: str = "a") -> StepLine:
@@ -42,7 +43,7 @@ def test_an_execution_that_prints_too_much_is_cut_with_a_word(tmp_path: Path) ->
     store = LogStore(tmp_path / "logs.db", StepLogSettings(execution_bytes_max=3 * (5 + LINE_BYTES)))
     store.add([line(number) for number in range(1, 10)], 0.0)
     store.add([line(10), line(1, execution="e2", node="b")], 0.0)
-    assert texts(store) == ["hello", "hello", "… (this execution prints too much; the rest is dropped)"]
+    assert texts(store) == ["hello", "hello", transcribed()]
     assert texts(store, "e2") == ["hello"]
     assert store.bytes == 4 * (5 + LINE_BYTES)
     store.close()

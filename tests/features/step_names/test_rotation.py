@@ -17,6 +17,7 @@ from node.features.step_names.rotation import BEFORE_MAX, next_step, wants_key, 
 from node.features.step_names.spiffe_ids import common_name, spiffe_id
 from node.features.step_names.state import Key, Names, SetNames, names_of
 from node.rights.steps import StepName
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 
 TIMES = NameSettings(life_s=300, notice_s=2400, key_life_s=6000)
@@ -129,14 +130,17 @@ def test_no_two_steps_have_the_same_name_and_each_is_a_spiffe_id():
 @pytest.mark.parametrize(
     ("given", "words"),
     [
-        ({"issuer": "flows.example.org"}, "is no address"),
-        ({"issuer": "https://flows.example.org:port"}, "is no address"),
-        ({"issuer": "https://ann:secret@flows.example.org"}, "is no address"),
-        ({"issuer": "https://a.example/b/.well-known/openid-configuration"}, "give https://a.example/b$"),
-        ({"life_s": 301}, "from 2s to 5m"),
-        ({"key_life_s": 3600}, "less than --identity-notice"),
+        ({"issuer": "flows.example.org"}, transcribed()),
+        ({"issuer": "https://flows.example.org:port"}, transcribed()),
+        ({"issuer": "https://ann:secret@flows.example.org"}, transcribed()),
+        (
+            {"issuer": "https://a.example/b/.well-known/openid-configuration"},
+            transcribed("https://a.example/b"),
+        ),
+        ({"life_s": 301}, transcribed("2s")),
+        ({"key_life_s": 3600}, transcribed("--identity-notice")),
     ],
 )
 def test_settings_that_would_not_work_are_refused(given, words):
-    with pytest.raises(ValueError, match=words):
+    with pytest.raises(ValueError, check=words):
         NameSettings(**given)

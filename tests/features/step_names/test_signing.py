@@ -21,6 +21,7 @@ from node.identity.authority import make_key_and_csr, read_certificate
 from node.sites import NOWHERE
 from node.worker.door import Door, StepRefused
 from tests.cluster_rig import Links, MemoryCalls
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import running, settle
 
@@ -102,9 +103,9 @@ async def test_of_a_request_only_the_public_key_counts_and_keys_go_to_voters_alo
         assert certificate.public_key() == x509.load_pem_x509_csr(request).public_key()
         with pytest.raises(RequestInvalid, match="cannot be read"):
             await leader.sign(audience="thaiyyal:certificate", request="none")
-        with pytest.raises(RequestInvalid, match="cannot be read"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await leader.call(SIGN, b"\xc1")
-        with pytest.raises(Forbidden, match="has no vote"):
+        with pytest.raises(Forbidden, check=transcribed()):
             await leader.call(GIVE, names_of(leader.rig.engine.state).now.id.encode(), by="n2")
         assert not any(b"PRIVATE" in entry for _, entries in leader.rig.log.entries for entry in entries)
 
@@ -113,6 +114,6 @@ async def test_no_key_is_made_before_all_members_know_names(tmp_path):
     async with leading(tmp_path, level=1) as leader:
         member = {"address": "a:1", "api_address": "a:2", "role": "voter", "version": "0.8.0", "slots": 1}
         await leader.rig.engine.member_up(id="old", level=6, **member)
-        with pytest.raises(Conflict, match="upgrade old"):
+        with pytest.raises(Conflict, check=transcribed("old")):
             await leader.call(PUBLISHED, b"")
         assert not (tmp_path / "step-keys").exists()

@@ -22,6 +22,7 @@ from node.features.templates.state import (
     catalogues_max,
 )
 from node.values.references import manifest_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 from workflow.templates.editions import Edition
 
@@ -78,26 +79,26 @@ def test_a_slower_node_brings_back_neither_an_older_state_nor_a_removed_catalogu
     machine = Machine()
     add(machine, "shop", "team")
     machine.do(RenewCatalogue("shop", "team", "r", stored(machine, 3)))
-    assert "3 is in use" in refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 2)))
+    assert refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 2))) == transcribed("3")
     machine.do(RemoveCatalogue("shop", "team", "r"))
     add(machine, "shop", "team", "with another key")
-    assert "removed meanwhile" in refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 4)))
+    assert refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 4))) == transcribed()
     assert CATALOGUES.of(machine.state)["shop", "team"].taken.edition.number == 1
 
 
 def test_a_catalogue_cannot_hold_the_payloads_of_another_tenant():
     machine = Machine()
     row = Catalogue(SOURCE, stored(machine, 1, "bank"), "r", "me")
-    assert "not stored" in refusal(machine, AddCatalogue("shop", "team", row))
+    assert refusal(machine, AddCatalogue("shop", "team", row)) == transcribed()
 
 
 def test_a_name_means_one_catalogue_to_each_tenant_and_each_has_fifty():
     machine = Machine()
     assert [add(machine, owner, "team") for owner in ("shop", "shop", "bank")] == ["", "", ""]
-    assert "tenant shop has a catalogue team" in add(machine, "shop", "team", "another")
+    assert add(machine, "shop", "team", "another") == transcribed("shop", "team")
     assert "tenant bank has" in add(machine, CLUSTER, "team")
     assert not add(machine, CLUSTER, "all")
-    assert "the cluster has" in add(machine, "shop", "all")
+    assert add(machine, "shop", "all") == transcribed()
     assert not any(add(machine, "shop", f"c{number}") for number in range(catalogues_max - 1))
     assert "catalogues_max" in add(machine, "shop", "one-more")
     assert not add(machine, "bank", "one-more")

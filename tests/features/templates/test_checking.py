@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from cli.catalogue_folders import seal
 from cli.templates import checking
 from tests.built_in import FOLDER, NAMES
+from tests.transcripts import note_command, transcribed
 from workflow.templates.publishing import pieces
 from workflow.templates.publishing.checking import Finding, findings_of
 from workflow.templates.publishing.secrets import keywords_max
@@ -72,6 +73,7 @@ def in_sample(value: Any) -> list[tuple[str, str]]:
 
 def check(folder: Path, *options: str) -> tuple[int, str]:
     result = CliRunner().invoke(checking.check_command, [str(folder), *options], catch_exceptions=False)
+    note_command(["templates"], result.output)
     return result.exit_code, result.output
 
 
@@ -273,17 +275,17 @@ def test_a_catalogue_is_refused_while_its_index_is_out_of_date(tmp_path: Path) -
     write(tmp_path / "ask", {"README.md": b"# Other\n"})
     status, output = check(tmp_path)
     assert status == 1
-    assert "ask/README.md: the index is out of date, this file has changed" in output
+    assert output == transcribed("ask/README.md")
     assert check(tmp_path / "ask")[0] == 0
     seal(tmp_path, expires_s=-5)
-    assert "expires: its index has expired" in check(tmp_path)[1]
+    assert check(tmp_path)[1] == transcribed("expires")
 
 
 def test_a_hidden_file_counts_and_an_empty_folder_does_not_pass(tmp_path: Path) -> None:
     assert check(tmp_path)[0] == 1
     status, output = check(write(tmp_path / "ask", files({".env": f"\nKEY={TOKEN}".encode()})))
     assert status == 1
-    assert output.startswith(f"{tmp_path}/ask/.env:2: looks like a secret")
+    assert output == transcribed(tmp_path, "/ask/.env:2")
 
 
 def test_nothing_passes_without_the_detectors(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,6 +20,7 @@ from node.features.templates.messages import CONTENTS, FOLDER, Admitted, Fetched
 from node.worker.proxies import NO_PROXIES
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, Server, files_of, serving
 from tests.ssh_keys import Key
+from tests.transcripts import transcribed
 from workflow.steps.base import Settings
 from workflow.templates import index
 from workflow.templates.index import INDEX, NAMESPACE, SIGNATURE, CatalogueRefused
@@ -94,11 +95,11 @@ def test_one_catalogue_is_the_same_as_a_folder_at_a_web_server_and_in_git(rig: R
 @pytest.mark.parametrize("way", WAYS)
 def test_a_changed_file_a_missing_one_and_a_changed_index_are_refused(rig: Rig, way: str):
     rig.keeper.write({"weekly/README.md": b"Another text"})
-    assert "weekly/README.md does not match its SHA-256" in rig.why(way)
+    assert rig.why(way) == transcribed("weekly/README.md")
     (rig.keeper.folder / "weekly/README.md").unlink()
-    assert "weekly/README.md is in catalogue.json and not there" in rig.why(way)
+    assert rig.why(way) == transcribed("weekly/README.md", "catalogue.json")
     rig.keeper.write({INDEX: rig.keeper.files()[INDEX].replace(b'"number": 1', b'"number": 2')})
-    assert "does not match its signature" in rig.why(way)
+    assert rig.why(way) == transcribed()
 
 
 def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig: Rig, keys: tuple[Key, Key]):
@@ -123,21 +124,21 @@ def test_an_old_number_the_same_one_with_other_content_and_another_catalogue_are
     first = rig.keeper.files()
     rig.keeper.seal()
     known = rig.fetch("http").edition
-    assert "its number is 1, and 2 is in use" in rig.why("folder", files=first, known=known)
+    assert rig.why("folder", files=first, known=known) == transcribed("1", "2")
     assert rig.fetch("http", known=known).edition == known
     rig.keeper.write(files_of("third"))
     rig.keeper.seal()
     rig.sign_index(number=2)
-    assert "number 2 is in use with other content" in rig.why("http", known=known)
+    assert rig.why("http", known=known) == transcribed("2")
     rig.sign_index(number=9, name="experiments")
-    assert "this is the catalogue 'experiments'" in rig.why("http", known=known)
+    assert rig.why("http", known=known) == transcribed("experiments")
 
 
 def test_an_index_is_taken_until_it_expires(rig: Rig):
     expires_at = rig.fetch("folder").edition.expires_at
     assert expires_at == pytest.approx(time.time() + 90 * 86_400, abs=600)
     assert isinstance(rig.fetch("folder", now=expires_at - 1), Fetched)
-    assert "has expired" in rig.why("folder", now=expires_at)
+    assert rig.why("folder", now=expires_at) == transcribed()
 
 
 @pytest.mark.parametrize("way", ["http", "git"])
@@ -158,7 +159,7 @@ def test_git_is_read_at_a_tag_a_branch_or_a_commit(rig: Rig):
     second = rig.keeper.commit()
     found = [rig.fetch("git", ref=ref) for ref in ("v1", first, "main", "")]
     assert [(each.commit, each.edition.number) for each in found] == [(first, 1)] * 2 + [(second, 2)] * 2
-    assert "no tag or branch v2" in rig.why("git", ref="v2")
+    assert rig.why("git", ref="v2") == transcribed("v2")
     assert "cannot be fetched" in rig.why("git", ref="1" * 40)
     assert "answers 404" in rig.why("http", kind="git")
 
@@ -172,9 +173,9 @@ def test_line_ends_that_git_has_converted_are_named_as_the_cause_and_sealing_pre
     (rig.keeper.folder / ".gitattributes").unlink()
     rig.keeper.git("rm", "-q", ".gitattributes")
     rig.keeper.git("add", "--renormalize", ".")
-    assert "the line ends of greeting/README.md were converted" in rig.why("git")
+    assert rig.why("git") == transcribed("greeting/README.md")
     rig.keeper.write({INDEX: rig.keeper.files()[INDEX].replace(b"\n", b"\r\n")})
-    assert "the line ends of catalogue.json were converted" in rig.why("folder")
+    assert rig.why("folder") == transcribed("catalogue.json")
 
 
 def test_links_and_submodules_are_not_followed(rig: Rig):
@@ -182,15 +183,17 @@ def test_links_and_submodules_are_not_followed(rig: Rig):
     readme = rig.keeper.folder / "weekly/README.md"
     readme.unlink()
     readme.symlink_to("../greeting/README.md")  # the same bytes
-    assert "weekly/README.md is a link" in rig.why("git")
+    assert rig.why("git") == transcribed("weekly/README.md")
     link = zipfile.ZipInfo("weekly/README.md")
     link.external_attr = stat.S_IFLNK << 16
-    assert "weekly/README.md is a link" in rig.why("folder", key="", files={link: b"../greeting/README.md"})
+    assert rig.why("folder", key="", files={link: b"../greeting/README.md"}) == transcribed(
+        "weekly/README.md"
+    )
     (rig.keeper.folder / "greeting").rename(rig.keeper.folder.with_name("aside"))
     (rig.keeper.folder / "greeting").mkdir()
     rig.keeper.git("rm", "-rq", "--cached", "greeting")
     rig.keeper.git("update-index", "--add", "--cacheinfo", f"160000,{commit},greeting")
-    assert "greeting is a submodule" in rig.why("git")
+    assert rig.why("git") == transcribed("greeting")
 
 
 @pytest.mark.parametrize(
@@ -218,8 +221,8 @@ def test_a_file_has_up_to_a_mebibyte_and_wheels_are_counted_apart(rig: Rig, monk
     files = files_of("a") | {"a/big": bytes(1024 * 1024), WHEEL: bytes(3 * 1024 * 1024)}
     monkeypatch.setattr(index, "catalogue_bytes_max", 2 * 1024 * 1024)
     assert rig.fetch("folder", key="", files=files).templates == 1
-    assert "a/big has more than 1,048,576" in rig.why(
-        "folder", key="", files=files | {"a/big": bytes(1024**2 + 1)}
+    assert rig.why("folder", key="", files=files | {"a/big": bytes(1024**2 + 1)}) == transcribed(
+        "a/big", "1,048,576"
     )
     assert "catalogue_bytes_max" in rig.why("folder", key="", files=files | {"a/more": files["a/big"]})
     monkeypatch.setattr(index, "wheels_bytes_max", 2 * 1024 * 1024)
@@ -234,7 +237,7 @@ def test_a_small_pack_that_stands_for_much_is_refused_unopened(rig: Rig, monkeyp
     for one in (b"\xb0" + gigabyte + zlib.compress(b""), b"\x76" + bytes(20) + zlib.compress(delta)):
         with pytest.raises(CatalogueRefused, match="unpacked_bytes_max"):
             over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1" + one)
-    with pytest.raises(ValueError, match="another size"):
+    with pytest.raises(ValueError, check=transcribed()):
         over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1\x31" + zlib.compress(bytes(10**6)))
     rig.keeper.write({f"zeros/{number}": bytes(1024 * 1024) + bytes([number]) for number in range(8)})
     assert isinstance(rig.fetch("git"), Fetched)
@@ -254,12 +257,12 @@ def test_an_invalid_template_is_left_out_with_its_reason_and_the_others_stay(rig
     contents = rig.contents()
     assert "good" in [each.name for each in contents.entries]
     assert contents.left_out.keys() >= {"html", "empty", "place", "long", "broken"}
-    assert "html/README.md has HTML from line 3" in contents.left_out["html"]
+    assert contents.left_out["html"] == transcribed("3")
 
 
 def test_a_login_is_sent_to_the_source_and_not_to_where_that_redirects(rig: Rig, tmp_path: Path):
     rig.server.login = "Bearer s3cret"
-    assert "401 for catalogue.json: if it is private" in rig.why("http")
+    assert rig.why("http") == transcribed("401", "catalogue.json")
     with serving(tmp_path) as other:
         rig.server.moved_to = other.url
         for way, path in (("http", "files"), ("git", "git")):

@@ -13,6 +13,7 @@ from node.features.packages.wheel_files import read_wheel
 from node.sampling.local import run_sample
 from packages import build
 from tests.features.templates.to_be_used import chain, greeting, setting, template_of, values_of
+from tests.transcripts import transcribed
 from workflow.templates.needs import OWN_SYSTEMS, NeededConnection, Needs, needs_of
 from workflow.templates.parameters import (
     AnswersInvalid,
@@ -36,7 +37,7 @@ def test_what_has_code_or_a_key_of_a_schedule_in_it_is_run(at: str) -> None:
     folder = greeting()
     schedule = {"when": {"postgres.rows": {"where": "true"}}, "concurrency": {"max": 1}}
     folder["template.json"] |= {"schedule": schedule, "parameters": {"x": {"at": f"schedule.{at}"}}}
-    with pytest.raises(TemplateInvalid, match="is run"):
+    with pytest.raises(TemplateInvalid, check=transcribed()):
         parameters_of(template_of(folder))
 
 
@@ -58,7 +59,7 @@ def test_as_many_places_as_may_be_are_found_among_many_steps_and_keys() -> None:
     ],
 )
 def test_a_schema_that_breaks_its_validator_is_named_as_the_cause(schema: dict[str, Any]) -> None:
-    with pytest.raises(AnswersInvalid, match="x: its schema is no JSON Schema"):
+    with pytest.raises(AnswersInvalid, check=transcribed("x")):
         checked(parameters_of(having(x={"at": "inputs.who", **schema})), {"x": "a"})
 
 
@@ -93,7 +94,7 @@ def test_an_answer_with_braces_stays_text(at: str, answer: str) -> None:
 )
 def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(step: Any, at: str) -> None:
     workflow = chain({"id": "s", **step})
-    with pytest.raises(TemplateInvalid, match="is run"):
+    with pytest.raises(TemplateInvalid, check=transcribed()):
         parameters_of(having(workflow, x={"at": at}))
     made = filled(having(workflow, x={"at": at, "format": "code"}), {"x": "{{.Names}}"})
     assert "'{{.Names}}'" in repr(made.workflow)
@@ -141,7 +142,7 @@ def test_each_wrong_answer_is_named() -> None:
     with pytest.raises(AnswersInvalid) as refusal:
         checked(parameters_of(template_of(greeting())), {"times": 0, "wort": "x"})
     assert "minimum of 1" in refusal.value.problems["times"]
-    assert "did you mean word?" in refusal.value.problems["wort"]
+    assert refusal.value.problems["wort"] == transcribed("word")
 
 
 def test_the_value_of_a_required_parameter_is_only_an_example() -> None:

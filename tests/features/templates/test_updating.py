@@ -17,6 +17,7 @@ from tests.features.templates.to_be_used import (
     template_of,
     values_of,
 )
+from tests.transcripts import transcribed
 from workflow.templates.origin import OriginInvalid, made_from, origin_of
 from workflow.templates.parameters import AnswersInvalid
 from workflow.templates.updating import CannotUpdate, Update, updated
@@ -80,7 +81,7 @@ def test_a_step_that_one_removes_and_the_other_changes_goes_or_stays_with_its_ed
 
 
 def test_a_choice_for_no_conflict_is_refused() -> None:
-    with pytest.raises(CannotUpdate, match="no conflict words"):
+    with pytest.raises(CannotUpdate, check=transcribed()):
         update(made(), greeting(), {"words": "mine"})
 
 
@@ -109,7 +110,7 @@ def test_an_answer_that_the_new_schema_refuses_has_to_be_given_again() -> None:
 def test_a_damaged_origin_is_refused(base: str) -> None:
     mine = made()
     mine["_template"]["base"] = base
-    with pytest.raises(OriginInvalid, match="damaged"):
+    with pytest.raises(OriginInvalid, check=transcribed()):
         update(mine, greeting())
 
 

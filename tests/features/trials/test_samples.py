@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import sys
 from typing import Any
@@ -15,6 +14,7 @@ from node.sampling.local import run_sample
 from node.worker.user_steps import load_step_types
 from tests.features.trials.sampled_flows import NIGHT, ORDERS, Tree, fails, flow, hostile, post, step
 from tests.ledger import Ledger
+from tests.transcripts import Transcribed, transcribed
 from workflow import payload
 from workflow.definition import LoadError
 from workflow.packages.described import Package, StepDescribed
@@ -73,7 +73,7 @@ def test_whatever_a_workflow_says_the_step_without_a_result_stops_the_trial(
     outcome = run_sample(hostile(sink.url("out"))[name], sample, **own)
     assert outcome.error is not None
     assert (outcome.passed, outcome.error["code"], outcome.error["node"]) == (False, "sample_missing", "out")
-    assert "no result of the step 'out'" in told(outcome)[0]
+    assert told(outcome)[0] == transcribed()
     assert sink.attempts == []
 
 
@@ -148,7 +148,7 @@ def test_nested_loops_and_rounds_take_their_results_by_number() -> None:
     assert [each.value for each in outcome.steps if each.id == "row"] == ["a", "b", "c", "c"]
     assert outcome.final_output["iterations"] == 2
     [short] = told(run(workflow, row=[["a", "b"], ["c"]], page=pages))
-    assert "for item 1 of its loop: the list at results.row[1] has only 1" in short
+    assert short == transcribed("results.row[1]", "1")
 
 
 @pytest.mark.parametrize(("attempts", "status"), [(3, "completed"), (2, "failed")])
@@ -195,7 +195,7 @@ def test_a_pure_step_runs_where_it_is_installed_and_not_sampled(own: dict[str, A
     assert run_sample(workflow, {}, **own).final_output == 8
     assert run_sample(workflow, {"results": {"twice": 9}}, **own).final_output == 9
     assert run(workflow, twice=9).final_output == 9
-    assert "(double, which is not installed here)" in told(run(workflow))[0]
+    assert told(run(workflow))[0] == transcribed("double")
 
 
 def test_only_the_packages_of_steps_that_run_are_needed() -> None:
@@ -239,13 +239,13 @@ def test_files_and_dates_are_values() -> None:
         ({"a": 0.3}, {"a": 0.1 + 0.2, "b": 1.0}, []),
         (1e12, 1e12 + 1, ["x: expected 1000000000000, found 1000000000001"]),
         ({"a": [{"b": 1.0}]}, {"a": [{"b": True}]}, ["x.a[0].b: expected 1, found true"]),
-        ({"a": None}, {"b": 1.0}, ["x.a: is not there; the object has b"]),
-        ([1.0], [1.0, 2.0], ["x: expected an array of 1, found one of 2: [1,2]"]),
+        ({"a": None}, {"b": 1.0}, [transcribed("x.a", "b")]),
+        ([1.0], [1.0, 2.0], [transcribed("x", "1", "2", "[1,2]")]),
         (Bytes(b"a"), Bytes(b"a", "text/plain", "a.txt"), []),
-        (Bytes(b"a"), "a", ["""x: expected a file (1 bytes) that begins b'a', found "a\""""]),
+        (Bytes(b"a"), "a", [transcribed("x", "1", "b'a'", '"a"')]),
     ],
 )
-def test_differences_are_told_by_place(expected: Any, found: Any, said: list[str]) -> None:
+def test_differences_are_told_by_place(expected: Any, found: Any, said: list[str | Transcribed]) -> None:
     assert [f"{each.place}: {each.message}" for each in differences(expected, found, "x")] == said
 
 
@@ -253,8 +253,8 @@ def test_differences_are_told_by_place(expected: Any, found: Any, said: list[str
     ("result", "wish", "said"),
     [
         (1, {"expect": None}, "expect: expected null, found 1"),
-        (1, {"expect_error": {}}, "expect_error: expected a failure, and the workflow completes"),
-        (fails("a"), {}, "expect: the workflow fails at s with a: a!"),
+        (1, {"expect_error": {}}, transcribed("expect_error")),
+        (fails("a"), {}, transcribed("expect", "a!")),
         (
             fails("a"),
             {"expect_error": {"code": "b", "node": "s"}},
@@ -262,7 +262,9 @@ def test_differences_are_told_by_place(expected: Any, found: Any, said: list[str
         ),
     ],
 )
-def test_another_end_than_the_expected_one_does_not_pass(result: Any, wish: Tree, said: str) -> None:
+def test_another_end_than_the_expected_one_does_not_pass(
+    result: Any, wish: Tree, said: str | Transcribed
+) -> None:
     outcome = run_sample(flow(post("s")), {"results": {"s": result}, **wish})
     assert (outcome.passed, told(outcome)) == (False, [said])
 
@@ -270,30 +272,30 @@ def test_another_end_than_the_expected_one_does_not_pass(result: Any, wish: Tree
 @pytest.mark.parametrize(
     ("sample", "said"),
     [
-        ({"result": {}}, "result: is no part of a sample; did you mean 'results'?"),
-        ({"results": []}, "results: must be an object"),
-        ({"results": {"raed": 1}}, "results.raed: the workflow has no such step; did you mean 'read'?"),
-        ({"results": {"send": {"ok": 1}}}, "results.send: the step stands in the loop 'each': give a list"),
-        ({"results": {"read": {"$each": 1}}}, "results.read: $each has no place here"),
-        ({"results": {"read": {"$eror": {}}}}, "results.read: $eror means nothing; did you mean '$error'?"),
-        ({"results": {"read": {"$error": "x"}}}, "results.read.$error: must be an object"),
-        ({"results": {"read": {"$attempts": []}}}, "results.read: $attempts stands alone, and has a list"),
-        ({"results": {"read": {"$bytes": "?"}}}, "results.read: a file has its content"),
-        ({"results": {"each": 1}}, "results.each: a for_each step always runs"),
-        ({"results": {"boss": {"ok": True}}}, "results.boss.approved: must be true or false"),
+        ({"result": {}}, transcribed("result", "results")),
+        ({"results": []}, transcribed("results")),
+        ({"results": {"raed": 1}}, transcribed("results.raed", "read")),
+        ({"results": {"send": {"ok": 1}}}, transcribed("results.send", "each")),
+        ({"results": {"read": {"$each": 1}}}, transcribed("results.read", "$each")),
+        ({"results": {"read": {"$eror": {}}}}, transcribed("results.read", "$eror", "$error")),
+        ({"results": {"read": {"$error": "x"}}}, transcribed("results.read.$error")),
+        ({"results": {"read": {"$attempts": []}}}, transcribed("results.read", "$attempts")),
+        ({"results": {"read": {"$bytes": "?"}}}, transcribed("results.read")),
+        ({"results": {"each": 1}}, transcribed("results.each", "a for_each")),
+        ({"results": {"boss": {"ok": True}}}, transcribed("results.boss.approved")),
         (
             {"results": {"boss": {"approved": True, "$reminders": 101}}},
-            "must be a whole number from 0 to 100",
+            transcribed("100"),
         ),
-        ({"inputs": {"$given:$sample": {}}}, "inputs: names that begin with $given: are the trial's own"),
-        ({"inputs": {"day": 1}}, "input 'day' must be of type string"),
-        ({"expect": 1, "expect_error": {}}, "expect_error: goes without `expect`"),
-        ({"expect": json.loads("[" * 200 + "]" * 200)}, "is nested over 100 levels deep"),
-        ({"now": "tonight"}, "now: must be a time"),
+        ({"inputs": {"$given:$sample": {}}}, transcribed("$given")),
+        ({"inputs": {"day": 1}}, transcribed("day", "string")),
+        ({"expect": 1, "expect_error": {}}, transcribed("expect_error")),
+        ({"expect": json.loads("[" * 200 + "]" * 200)}, transcribed("100")),
+        ({"now": "tonight"}, transcribed("now")),
     ],
 )
-def test_a_sample_that_does_not_fit_is_refused_with_its_place(sample: Tree, said: str) -> None:
-    with pytest.raises(LoadError, match=re.escape(said)):
+def test_a_sample_that_does_not_fit_is_refused_with_its_place(sample: Tree, said: Transcribed) -> None:
+    with pytest.raises(LoadError, check=said):
         run_sample(ORDERS, sample)
 
 

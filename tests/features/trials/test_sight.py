@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.features.trials.drawings import drawing
+from tests.transcripts import Transcribed, transcribed
 from workflow.definition import LoadError
 from workflow.trials import sight
 from workflow.trials.asked import Asked
@@ -56,7 +57,7 @@ def test_inputs_are_typed_then_pinned_then_defaults() -> None:
 
 @pytest.mark.parametrize("language", ["2", "n/a", 3, True, 2.5])
 def test_a_language_that_a_start_refuses_is_not_taken_for_level_1(language: Any) -> None:
-    with pytest.raises(LoadError, match=r"^language: must be 1 or 2"):
+    with pytest.raises(LoadError, check=transcribed()):
         asked(drawing({"s": "1"}) | {"language": language})
 
 
@@ -90,19 +91,19 @@ def test_a_later_round_of_a_while_loop_has_what_those_before_it_gave() -> None:
 @pytest.mark.parametrize(
     ("text", "position", "said"),
     [
-        ("1 +", 3, "found the end"),
-        ("😀 {{  input.nme }}", 12, "name"),
-        ("a {{ 1 }} {{ 1 ! }}", 15, "unexpected"),
-        ("a {{ 1", 2, "does not end"),
-        ("node.later", 4, "runs after"),
-        ("node.nobody", 4, "no step"),
-        ("'x' + secrets.KEY", 6, "may read a secret"),
+        ("1 +", 3, transcribed()),
+        ("😀 {{  input.nme }}", 12, transcribed("name")),
+        ("a {{ 1 }} {{ 1 ! }}", 15, transcribed()),
+        ("a {{ 1", 2, transcribed()),
+        ("node.later", 4, transcribed()),
+        ("node.nobody", 4, transcribed()),
+        ("'x' + secrets.KEY", 6, transcribed()),
     ],
 )
-def test_a_fault_has_its_place_in_the_text(text: str, position: int, said: str) -> None:
+def test_a_fault_has_its_place_in_the_text(text: str, position: int, said: Transcribed) -> None:
     found = fault(drawing({"a": "{name: 1}", "s": "(", "later": "1"}, "a>s>later"), "s", text)
     assert (found.position, found.is_missing) == (position, False)
-    assert said in found.message
+    assert found.message == said
 
 
 def test_fields_are_filled_in_by_their_own_rules() -> None:
@@ -113,7 +114,7 @@ def test_fields_are_filled_in_by_their_own_rules() -> None:
     assert value(flow, "s", "Bearer {{ secrets.KEY }}") == "Bearer ***"
     assert value(flow, "s", "{{ secrets.db.user }}:{{ secrets.db['pass-word'].upper() }}") == "***:***"
     assert value(flow, "s", "{{ link('paid') }}").startswith("https://example.invalid/")
-    assert "true or false" in fault(flow, "if", "1", field="condition").message
+    assert fault(flow, "if", "1", field="condition").message == transcribed()
 
 
 @pytest.mark.parametrize("level", [1, 2])

@@ -14,6 +14,7 @@ from node.coordinator.checking import check_payload
 from node.coordinator.compiler import language_compiler
 from node.features.compliance.processing import live_at
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 ORDER = "/v1/workflows/order"
@@ -72,7 +73,7 @@ async def test_a_step_starts_a_label_or_a_version(node: Deciding) -> None:
 
 def test_validate_finds_names_that_start_nothing() -> None:
     for version in ("Staging", "", 0, 1.5, True):
-        assert "or a label" in check_payload(json.dumps(calling("order", version))).error
+        assert check_payload(json.dumps(calling("order", version))).error == transcribed()
     for flow in (calling("order@"), calling("order@2", 3), calling("@2")):
         assert [each.path for each in check_payload(json.dumps(flow)).warnings] == [
             "nodes[0].data.workflow_id"
@@ -88,7 +89,7 @@ async def test_a_schedule_starts_a_label_or_a_version(node: Deciding) -> None:
         refusal = await do(node, "PUT", "/v1/schedules/x", {**wrong, "when": {"event": "e"}}, status=404)
         assert "staging (2)" in refusal["detail"]
     both = {"workflow": "order@2", "version": 3, "when": YEARLY}
-    assert "both given" in (await do(node, "PUT", "/v1/schedules/x", both, status=400))["detail"]
+    assert (await do(node, "PUT", "/v1/schedules/x", both, status=400))["detail"] == transcribed()
 
 
 async def test_a_schedule_tells_a_label(node: Deciding) -> None:
@@ -124,7 +125,7 @@ async def test_a_schedule_has_no_label_while_older_members_could_not_read_it(tmp
         await register(node, "order", giving(1))
         for named in ({"workflow": "order@staging"}, {"workflow": "order", "tell": "order@1"}):
             _, answer = await ask(node, "ada admins", "PUT", "/v1/schedules/s", {**named, "when": YEARLY})
-            assert "feature level 10" in answer["detail"]
+            assert answer["detail"] == transcribed("10")
         await do(node, "PUT", "/v1/schedules/s", {"workflow": "order@1", "when": YEARLY})
 
 
@@ -179,7 +180,7 @@ async def test_whoever_agrees_sees_the_steps_that_would_change(node: Deciding) -
             )
             if verb == "releases":
                 assert (await fay.decisions.agree(decision.id)).status == "done"
-        assert change_text(decision) == "staging from version 3 to nothing"
+        assert change_text(decision) == transcribed("staging", "3")
 
 
 async def test_a_plan_of_rules_knows_whose_label_was_moved(node: Deciding) -> None:

@@ -18,6 +18,7 @@ from node.errors import Unsigned
 from node.features.workflows.state import SIGNERS
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.ssh_keys import Key
+from tests.transcripts import transcribed
 
 ROOT, ART, FAY = "root admins", "art authors", "fay finance"
 WRITE = 'action == Action::"workflows:write"'
@@ -123,7 +124,7 @@ async def test_a_key_counts_in_its_tenant_alone(node: Deciding, keys: Keys) -> N
         0
     ] == 200
     assert (await ask(node, eve, "POST", "/v1/workflows", signed(1, keys.stranger), **shop))[0] == 201
-    assert "of ann in tenant shop" in (await register(node, signed(1, keys.stranger), 422, eve))["detail"]
+    assert (await register(node, signed(1, keys.stranger), 422, eve))["detail"] == transcribed("ann", "shop")
     assert "shop" not in (await register(node, signed(1, keys.stranger), 422, ROOT))["detail"]
     assert keys.stranger.fingerprint not in str(await done(node, ROOT, "GET", "/v1/access/keys"))
 
@@ -263,7 +264,7 @@ async def test_a_call_that_waited_is_judged_by_the_keys_and_rules_of_now(node: D
     )
     await rules(node, FOUR_EYES + SIGNED)
     await done(node, ROOT, "DELETE", "/v1/access/keys/ann")
-    assert "rule signed forbids it" in (await agree(node, unsigned))["outcome"]
+    assert (await agree(node, unsigned))["outcome"] == transcribed()
     assert "is nobody's" in (await agree(node, by_ann))["outcome"]
     await done(node, FAY, "GET", "/v1/workflows/refund", status=404)
 
@@ -288,13 +289,13 @@ async def test_keys_wait_as_other_changes_of_access_and_a_private_one_is_never_k
     await done(node, ART, "POST", "/v1/access/keys/art", {"key": keys.stranger.public}, 403)
     private = keys.stranger.path.read_text()
     problem = await done(node, ROOT, "POST", "/v1/access/keys/bob", {"key": private}, 400)
-    assert "private key" in problem["detail"]
+    assert problem["detail"] == transcribed()
     assert private.splitlines()[1] not in json.dumps(problem)
     assert (await done(node, ROOT, "GET", "/v1/decisions?all=1"))["decisions"] == []
     removal = await done(node, ROOT, "DELETE", "/v1/access/keys/bob", status=202)
     addition = await done(node, ROOT, "POST", "/v1/access/keys/bob", {"key": keys.stranger.public}, 202)
     assert (await agree(node, addition))["status"] == "done"
-    assert "has changed since" in (await agree(node, removal))["outcome"]
+    assert (await agree(node, removal))["outcome"] == transcribed()
 
 
 async def test_who_is_admin_for_a_time_adds_no_key_alone(node: Deciding, keys: Keys) -> None:
@@ -310,10 +311,9 @@ async def test_a_name_has_several_keys_and_a_key_one_name(node: Deciding, keys: 
         assert await root.access.add_key("ann", keys.stranger.public) == second
         assert [key.name for key in await root.access.keys()] == ["ann", "ann", "bob"]
         await root.access.remove_key("ann", fingerprint=keys.ann.fingerprint)
-    assert (
-        "that of bob"
-        in (await done(node, ROOT, "POST", "/v1/access/keys/eve", {"key": keys.bob.public}, 409))["detail"]
-    )
+    assert (await done(node, ROOT, "POST", "/v1/access/keys/eve", {"key": keys.bob.public}, 409))[
+        "detail"
+    ] == transcribed("bob")
     await done(node, ROOT, "POST", "/v1/access/keys/a,b", {"key": keys.ann.public}, 400)
     await done(node, ROOT, "DELETE", "/v1/access/keys/eve", status=404)
     await register(node, signed(1, keys.ann), 422)
@@ -347,7 +347,7 @@ async def test_all_of_it_waits_for_feature_level_7(tmp_path: Path, keys: Keys) -
             ("POST", "/v1/access/keys/ann", {"key": keys.ann.public}),
             ("POST", "/v1/workflows", signed(1, keys.ann)),
         ):
-            assert "feature level 7" in (await ask(node, ROOT, method, path, body))[1]["detail"]
+            assert (await ask(node, ROOT, method, path, body))[1]["detail"] == transcribed("7")
         assert await done(node, ROOT, "GET", "/v1/access/keys") == {"keys": []}
         await register(node, {"workflow": workflow()}, 201)
 
@@ -359,5 +359,5 @@ async def test_who_has_to_agree_is_told_that_a_step_lets_go(node: Deciding) -> N
     waits = await register(node, {"workflow": workflow(1) | {"nodes": nodes}}, 202)
     async with node.client("fay", "finance") as fay:
         decision = await fay.decisions.get(waits["request"])
-    assert change_text(decision) == "changes what is marked; 1 step changed"
-    assert any(line.startswith("! class of step") for line in difference(decision))
+    assert change_text(decision) == transcribed("1")
+    assert "\n".join(difference(decision)) == transcribed()

@@ -17,6 +17,7 @@ from node.errors import RequestInvalid
 from node.features.workflows.signed_files import meant_by, what_changed
 from node.identity.sshsig import Unusable, fingerprint, read_key, read_signatures
 from tests.ssh_keys import NAMESPACE, Key, armored, blob_of, ssh_keygen, strings
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal.signing import key_text, signature_text, signed_fields
 
 FILE = b'{\n  "workflow_id": "refund",\n  "nodes": []\n}\n'
@@ -91,11 +92,11 @@ def test_the_signature_of_a_security_key_fits_as_it_does_for_ssh_keygen(tmp_path
 
 def test_what_is_weak_is_refused_by_its_name(keys: dict[str, Key], tmp_path: Path) -> None:
     short = Key(tmp_path / "short", "-t", "rsa", "-b", "1024")
-    with pytest.raises(Unusable, match="has 1024 bits"):
+    with pytest.raises(Unusable, check=transcribed("1024")):
         read_key(short.public)
-    with pytest.raises(Unusable, match="has 1024 bits"):
+    with pytest.raises(Unusable, check=transcribed("1024")):
         read_signatures(short.sign(FILE))
-    with pytest.raises(Unusable, match="a DSA key"):
+    with pytest.raises(Unusable, check=transcribed()):
         read_key(f"ssh-dss {base64.b64encode(strings(b'ssh-dss', b'p')).decode()}")
     private = serialization.load_ssh_private_key(keys["rsa"].path.read_bytes(), None)
     assert isinstance(private, rsa.RSAPrivateKey)
@@ -142,28 +143,26 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
             with pytest.raises(ValueError, match=r"private key, and was not sent|this is no") as error:
                 text_of(given)
             assert not any(line in str(error.value) for line in lines)
-    with pytest.raises(ValueError, match="private key, and was not sent"):
+    with pytest.raises(ValueError, check=transcribed()):
         signed_fields(private.encode(), [signature])
 
 
 @pytest.mark.parametrize(
-    ("signed", "sent", "cause"),
+    ("signed", "sent"),
     [
-        (FILE, FILE.replace(b"\n", b"\r\n"), "its line ends were LF"),
-        (FILE.replace(b"\n", b"\r\n"), FILE, "its line ends were CRLF"),
-        (FILE, codecs.BOM_UTF8 + FILE, "it had no byte-order mark"),
-        (codecs.BOM_UTF8 + FILE, FILE, "it had a byte-order mark"),
-        (FILE, FILE[:-1], "line breaks at its end"),
-        (FILE[:-1], FILE, "line breaks at its end"),
-        (FILE, FILE.decode().replace("\n", "\r\n").encode("utf-16"), "stops that) and it was UTF-8"),
+        (FILE, FILE.replace(b"\n", b"\r\n")),
+        (FILE.replace(b"\n", b"\r\n"), FILE),
+        (FILE, codecs.BOM_UTF8 + FILE),
+        (codecs.BOM_UTF8 + FILE, FILE),
+        (FILE, FILE[:-1]),
+        (FILE[:-1], FILE),
+        (FILE, FILE.decode().replace("\n", "\r\n").encode("utf-16")),
     ],
 )
-def test_what_git_or_an_editor_has_done_is_named(
-    keys: dict[str, Key], signed: bytes, sent: bytes, cause: str
-) -> None:
+def test_what_git_or_an_editor_has_done_is_named(keys: dict[str, Key], signed: bytes, sent: bytes) -> None:
     [signature] = read_signatures(keys["ed25519"].sign(signed))
     assert not signature.fits(sent)
-    assert cause in what_changed(sent, signature)
+    assert what_changed(sent, signature) == transcribed()
     assert what_changed(sent.replace(b"f", b"F"), signature) == what_changed(b"\xff" + sent, signature) == ""
 
 
@@ -184,15 +183,15 @@ def test_a_file_means_the_same_however_it_is_saved(file: bytes) -> None:
 @pytest.mark.parametrize(
     ("file", "cause"),
     [
-        (b'{"nodes": []}', "has no `workflow_id`"),
-        (b"workflow_id: 7", "7, is no id"),
-        (b'{"workflow_id": "a b"}', "is no id"),
-        (b'{"workflow_id": "\\ud83d"}', "is no id"),
-        (b"[]", "is no workflow"),
-        (b'{"workflow_id": "a"', "line 1, column 20: not JSON"),
-        (b'{"workflow_id": "\xe9"}', "save the file as UTF-8"),
+        (b'{"nodes": []}', transcribed()),
+        (b"workflow_id: 7", transcribed("7")),
+        (b'{"workflow_id": "a b"}', transcribed()),
+        (b'{"workflow_id": "\\ud83d"}', transcribed()),
+        (b"[]", transcribed()),
+        (b'{"workflow_id": "a"', transcribed("1", "20")),
+        (b'{"workflow_id": "\xe9"}', transcribed()),
     ],
 )
-def test_a_file_that_names_no_workflow_is_refused_with_the_cause(file: bytes, cause: str) -> None:
-    with pytest.raises(RequestInvalid, match=cause):
+def test_a_file_that_names_no_workflow_is_refused_with_the_cause(file: bytes, cause: Transcribed) -> None:
+    with pytest.raises(RequestInvalid, check=cause):
         meant_by(file)

@@ -19,6 +19,7 @@ from node.values.references import manifest_of
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_running import edges, node
+from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import StepFailed, StepType
@@ -187,7 +188,7 @@ async def test_approvers_that_are_computed_are_known_when_the_step_begins_to_wai
             await send(it, id, "approval:boss", {**YES, "by": "ann"}, EVE)
         (reason,) = [each for each in (await it.engine.why(id)).reasons if each.code == "signal"]
         assert reason.detail == {"signal": "approval:boss", "approvers": ["ann", "group:finance"]}
-        assert reason.text.endswith("it is decided by ann, group:finance")
+        assert reason.text == transcribed("ann, group:finance")
         assert (
             reason.to_change
             == f"""thaiyyal-node signal {id} approval:boss --payload '{{"approved": true}}'"""
@@ -207,14 +208,14 @@ async def test_groups_of_a_login_stay_out_of_the_log() -> None:
 
 
 @pytest.mark.parametrize(
-    ("boss", "problem"), [("", "one of them is empty"), ([], "there is none"), (["x"] * 101, "over 100")]
+    ("boss", "problem"), [("", transcribed()), ([], transcribed()), (["x"] * 101, transcribed("100"))]
 )
-async def test_computed_approvers_that_nobody_can_be_fail_the_step(boss: Any, problem: str) -> None:
+async def test_computed_approvers_that_nobody_can_be_fail_the_step(boss: Any, problem: Transcribed) -> None:
     approvers = ["{{ inputs.boss }}"] if boss == "" else "{{ inputs.boss }}"
     async with level2() as it:
         view = await it.run(asks(first=False, approvers=approvers), {"boss": boss})
         assert view.error is not None
-        assert (view.error.code, problem in view.error.message) == ("invalid_data", True)
+        assert (view.error.code, view.error.message) == ("invalid_data", problem)
 
 
 async def test_an_input_that_looks_like_its_template_opens_the_step_to_nobody() -> None:
@@ -369,7 +370,7 @@ async def test_a_decision_that_is_sent_twice_counts_once_whoever_sends_it_and_wh
         assert (await it.end(id)).status == "completed"
         again = await send(it, id, "ok", YES, BOB, key="k2")
         assert (again.status, again.signal) == ("completed", SignalView(True, []))
-        with pytest.raises(Conflict, match="is completed, and takes no more signals"):
+        with pytest.raises(Conflict, check=transcribed()):
             await send(it, id, "ok", YES, BOB, key="k3")
 
 
@@ -419,11 +420,9 @@ async def test_what_was_decided_stands_for_nothing_else_in_a_fork() -> None:
         await send(it, id, "approval:boss", YES, ANN)
         assert output(await it.end(id)) == "5 by token:4f1c (ann)"
         with acting_as(EVE):
-            with pytest.raises(
-                Conflict, match="step boss was decided, and not for inputs like these: fork from boss"
-            ):
+            with pytest.raises(Conflict, check=transcribed("boss")):
                 await it.engine.operate(id, Fork("a" * 26, "paid", inputs=more))
-            with pytest.raises(Conflict, match="not for a result of price like these"):
+            with pytest.raises(Conflict, check=transcribed("price")):
                 await it.engine.operate(id, Fork("b" * 26, "paid", results={"price": codec.encode(9.0)}))
             same = await it.engine.operate(id, Fork("c" * 26, "paid", results={"tax": codec.encode(3.0)}))
             assert output(await it.end(same.id)) == "5 by token:4f1c (ann)"
@@ -463,7 +462,7 @@ async def test_what_was_decided_in_a_loop_stands_for_nothing_else_in_a_fork() ->
             await send(it, view.id, "approval:boss", YES, ANN)
         assert output(await it.end(view.id)) == 5
         with acting_as(EVE):
-            with pytest.raises(Conflict, match="step each was decided, and not for inputs like these"):
+            with pytest.raises(Conflict, check=transcribed("each")):
                 await it.engine.operate(view.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
             with refused("not_an_approver", "may not decide approval boss: that is for ann, admins"):
                 results = {"each": codec.encode([{"approved": True, "by": "ann"}])}
@@ -488,7 +487,7 @@ async def test_a_sub_workflow_is_no_way_around_its_approvals() -> None:
         assert output(await it.end(parent.id)) == 9
         with (
             acting_as(EVE),
-            pytest.raises(Conflict, match="step ask was decided, and not for inputs like these"),
+            pytest.raises(Conflict, check=transcribed()),
         ):
             await it.engine.operate(parent.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
 
@@ -502,7 +501,7 @@ async def test_a_pause_before_a_sub_workflow_is_no_way_around_its_approvals() ->
         await it.engine.operate(parent.id, Pause())
         with acting_as(EVE):
             await it.engine.operate(parent.id, Skip("first", (), codec.encode(None)))
-            with pytest.raises(Conflict, match="step ask is not skipped before it has begun"):
+            with pytest.raises(Conflict, check=transcribed()):
                 await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
         with acting_as(ROOT):
             await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
@@ -528,7 +527,7 @@ async def test_what_was_decided_in_sub_workflows_of_a_loop_is_so_in_forks_of_for
         view = await it.end((await it.start(payload)).id)
         same = await it.end((await it.engine.operate(view.id, Fork("a" * 26, "paid"))).id)
         assert output(same) == 5
-        with pytest.raises(Conflict, match="step each was decided, and not for inputs like these"):
+        with pytest.raises(Conflict, check=transcribed("each")):
             await it.engine.operate(same.id, Fork("b" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
 
 
@@ -549,7 +548,7 @@ async def test_whether_a_sub_workflow_in_a_long_loop_was_decided_is_not_known_an
         await it.register("quick", quick)
         view = await it.end((await it.start(payload)).id)
         assert output(view) == 5
-        with pytest.raises(Conflict, match="step each was decided, and not for inputs like these"):
+        with pytest.raises(Conflict, check=transcribed("each")):
             await it.engine.operate(view.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
 
 

@@ -11,6 +11,7 @@ from node.coordinator.operations import Fork
 from node.errors import Conflict
 from tests.level2_rig import level2, output
 from tests.scenario.level2.test_running import edges, node
+from tests.transcripts import transcribed
 from workflow import codec
 
 FORK = "f" * 26
@@ -74,7 +75,7 @@ async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer
 async def test_what_was_counted_behind_the_step_is_not_taken_along() -> None:
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, counts("one"), counts("two"), DIVIDE))).id)
-        with pytest.raises(Conflict, match="fork from one"):
+        with pytest.raises(Conflict, check=transcribed()):
             await it.engine.operate(failed.id, Fork(FORK, "two", inputs=BY_TWO))
 
 
@@ -95,7 +96,7 @@ async def test_other_inputs_are_not_hidden_by_those_in_the_state() -> None:
     use = node("use", "expression", expression="variables.rate * context.by")
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, sets("keep", "rate"), DIVIDE, use))).id)
-        with pytest.raises(Conflict, match=r"step use reads inputs as context.*fork from keep"):
+        with pytest.raises(Conflict, check=transcribed("keep")):
             await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
         await it.engine.operate(failed.id, Fork(FORK, "keep", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 20
@@ -118,7 +119,7 @@ async def test_a_variable_that_only_one_branch_sets_anew_is_taken_along() -> Non
         failed = await it.end((await it.start(flow)).id)
         await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 10
-        with pytest.raises(Conflict, match="fork from keep"):
+        with pytest.raises(Conflict, check=transcribed("keep")):
             await it.engine.operate(FORK, Fork("g" * 26, "big"))
 
 
@@ -150,7 +151,7 @@ async def test_a_constant_does_not_take_the_place_of_a_context_variable() -> Non
     async with level2(level=UNRECORDED) as it:
         done = await it.run(row(one, other, node("use", "expression", expression="context.n")))
         assert output(done) == "variable"
-        with pytest.raises(Conflict, match="fork from variable"):
+        with pytest.raises(Conflict, check=transcribed("variable")):
             await it.engine.operate(done.id, Fork(FORK, "constant"))
 
 

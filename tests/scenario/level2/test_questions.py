@@ -20,6 +20,7 @@ from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import LINK, NAME, NO, asks, waiting
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow import codec
 from workflow.values import from_json
@@ -98,7 +99,7 @@ async def test_a_question_shows_what_it_is_about_and_its_answers_are_the_result(
         assert seen["show"] == [{"name": "Order", "value": {"id": 7}}, {"name": "Also", "value": 1}]
         assert seen["form"] == [{"name": name, **field} for name, field in FORM.items()]
         assert (seen["status"], seen["may_answer"], seen["approvers"]) == ("waiting", True, ["group:finance"])
-        assert "that is for group:finance" in (await question(it, id, ANN))["why_not"]
+        assert (await question(it, id, ANN))["why_not"] == transcribed("group:finance")
         assert [(one["title"], one["until"]) for one in await listed(it, FINANCE)] == [
             (seen["title"], seen["until"])
         ]
@@ -120,13 +121,13 @@ async def test_a_wrong_answer_is_refused_with_the_name_of_its_field_and_the_step
 ) -> None:
     async with level2() as it:
         id = await waiting(it, asks(first=is_early, form=FORM), "go" if is_early else NAME)
-        assert await wrong(it, id, NO) == {"comment": "is required for rejected"}
-        assert await wrong(it, id, {**NO, "comment": " "}) == {"comment": "is required for rejected"}
-        assert await wrong(it, id, {**YES, "limit": "9"}) == {"limit": "must be of type number, not string"}
-        assert await wrong(it, id, {**YES, "limt": 9}) == {"limt": "is not asked; did you mean 'limit'?"}
-        assert await wrong(it, id, {**YES, "path": "timeout"}) == {"path": "is not asked"}
-        assert await wrong(it, id, {"limit": 9}) == {"approved": "must be true or false"}
-        assert await wrong(it, id, [True]) == {"payload": "must be an object"}
+        assert await wrong(it, id, NO) == {"comment": transcribed("rejected")}
+        assert await wrong(it, id, {**NO, "comment": " "}) == {"comment": transcribed("rejected")}
+        assert await wrong(it, id, {**YES, "limit": "9"}) == {"limit": transcribed("number", "string")}
+        assert await wrong(it, id, {**YES, "limt": 9}) == {"limt": transcribed("limit")}
+        assert await wrong(it, id, {**YES, "path": "timeout"}) == {"path": transcribed()}
+        assert await wrong(it, id, {"limit": 9}) == {"approved": transcribed()}
+        assert await wrong(it, id, [True]) == {"payload": transcribed()}
         await send(it, id, NAME, {**NO, "comment": "too much", "limit": 9}, ANN)
         if is_early:
             await send(it, id, "go", None, ANN)
@@ -140,9 +141,7 @@ async def test_choices_are_ports(choice: str) -> None:
     async with level2() as it:
         id = await waiting(it, chooses())
         assert (await wrong(it, id, YES)).keys() == {"choice", "approved"}
-        assert await wrong(it, id, {"choice": "timeout"}) == {
-            "choice": "must be one of refund, voucher, done"
-        }
+        assert await wrong(it, id, {"choice": "timeout"}) == {"choice": transcribed("refund, voucher, done")}
         await send(it, id, NAME, {"choice": choice}, ANN)
         view = await it.end(id)
         assert results(view).keys() == {"boss", f"on_{choice}"}
@@ -194,9 +193,9 @@ async def test_in_a_loop_each_item_has_its_own_question() -> None:
             ((n,), f"Item {n}") for n in range(3)
         ]
         await answer(it, id, NO, ANN, (1,))
-        with pytest.raises(RequestInvalid, match=r"step boss\[1\] of execution .* does not wait"):
+        with pytest.raises(RequestInvalid, check=transcribed("boss[1]")):
             await answer(it, id, YES, BOB, (1,))
-        with pytest.raises(NotFound, match="say with `path`"):
+        with pytest.raises(NotFound, check=transcribed()):
             await question(it, id)
         assert [(await question(it, id, path=(n,)))["status"] for n in range(3)] == [
             "waiting",
@@ -212,14 +211,14 @@ async def test_an_execution_keeps_its_last_questions() -> None:
     async with level2() as it:
         view = await it.run(in_a_loop(closed_max + 1, timeout=0))
         assert (await question(it, view.id, path=(1,)))["status"] == "timed_out"
-        with pytest.raises(NotFound, match=f"keeps the last {closed_max}"):
+        with pytest.raises(NotFound, check=transcribed(closed_max)):
             await question(it, view.id, path=(0,))
 
 
 async def test_a_plain_approval_is_a_question_too() -> None:
     async with level2() as it:
         id = await waiting(it, asks(first=True), "go")
-        with pytest.raises(NotFound, match="has not asked yet"):
+        with pytest.raises(NotFound, check=transcribed()):
             await question(it, id)
         await send(it, id, "go", None, ANN)
         await until(lambda: waits(it, id) == [NAME])
@@ -259,7 +258,7 @@ async def test_a_question_is_not_there_for_who_may_neither_read_nor_answer_it(wh
     async with level2() as it:
         id = await waiting(it, asks(title="Well?", approvers=["ann"]))
         for step in ("boss", "nobody"):
-            with pytest.raises(NotFound, match="no execution"):
+            with pytest.raises(NotFound, check=transcribed()):
                 await question(it, id, who, step)
         assert await listed(it, who) == []
 
@@ -273,7 +272,7 @@ async def test_a_value_in_the_place_of_the_result_is_checked_as_an_answer() -> N
         id = await waiting(it, payload)
         with acting_as(ANN):
             for bad in (None, NO, {"timed_out": True, "limit": "all"}):
-                with pytest.raises(RequestInvalid, match="is an answer to it, and this is none"):
+                with pytest.raises(RequestInvalid, check=transcribed()):
                     await it.engine.operate(id, Skip("boss", (), codec.encode(bad), "", ""))
             await it.engine.operate(id, Skip("boss", (), codec.encode(YES), "", ""))
             result = results(await it.end(id))["boss"]
@@ -282,7 +281,7 @@ async def test_a_value_in_the_place_of_the_result_is_checked_as_an_answer() -> N
             def fork(value: Any) -> Fork:
                 return Fork("f" * 26, "end", None, {"boss": codec.encode(from_json(value))}, "", "")
 
-            with pytest.raises(RequestInvalid, match="`limit` must be of type number"):
+            with pytest.raises(RequestInvalid, check=transcribed("limit", "number")):
                 await it.engine.operate(id, fork({**result, "limit": "all"}))
             view = await it.engine.operate(id, fork({**result, "limit": 3}))
             assert output(await it.end(view.id))["value"]["limit"] == 3
@@ -295,7 +294,7 @@ async def test_a_cluster_with_earlier_members_refuses_questions(data: dict[str, 
         payload["nodes"].append(node("tell", "log", message="still open"))
         payload["edges"] += edges("boss.remind>tell")
     async with level2(level=5) as it:
-        with pytest.raises(Conflict, match="feature level 6"):
+        with pytest.raises(Conflict, check=transcribed("6")):
             await it.start(payload)
         id = await waiting(it, asks())
         await send(it, id, NAME, YES, ANN)

@@ -21,6 +21,7 @@ from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_questions import FINANCE, answer, listed, question
 from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import NAME, SUE, asks, waiting
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import StepFailed, StepType
@@ -201,7 +202,7 @@ async def test_deputies_may_answer_too_after_their_time() -> None:
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminds(approvers=["ann"], escalate=escalate, remind="50h"))
         await later(it, id, 47 * HOUR)
-        with pytest.raises(RequestInvalid, match=r"that is for ann$"):
+        with pytest.raises(RequestInvalid, check=transcribed("ann")):
             await send(it, id, NAME, YES, FINANCE)
         for hours in (1, 2):
             await later(it, id, hours * HOUR)
@@ -219,9 +220,9 @@ async def test_a_question_is_handed_on_by_who_may_answer_it() -> None:
     mail = Mail()
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminds(approvers=["ann"]))
-        with pytest.raises(RequestInvalid, match="that is for ann"):
+        with pytest.raises(RequestInvalid, check=transcribed("ann")):
             await say(it, id, BOB, HANDED_ON, to="eve")
-        with pytest.raises(RequestInvalid, match="is yourself"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await say(it, id, ANN, HANDED_ON, to="ann")
         for _ in range(2):
             await say(it, id, ANN, HANDED_ON, "yours", "eve", key="once")
@@ -232,7 +233,7 @@ async def test_a_question_is_handed_on_by_who_may_answer_it() -> None:
         assert (await question(it, id, ANN))["may_answer"], "a name that was mistyped strands nothing"
         await send(it, id, NAME, YES, EVE)
         await it.end(id)
-        with pytest.raises(Conflict, match="not open any more"):
+        with pytest.raises(Conflict, check=transcribed()):
             await say(it, id, ANN, HANDED_ON, to="eve")
 
 
@@ -295,7 +296,7 @@ async def test_a_vote_that_is_handed_on_anew_is_taken_from_all_who_had_it_since(
         await has_no_vote(it, id, EVE, "taken back")
         x = it.engine.state.executions[id]
         to_one_who_has = c.Say(id, "boss", place_of(x, x.attempts[0]), HANDED_ON, "jwt:fay", "ann", None, "")
-        with pytest.raises(Conflict, match="has one vote"):
+        with pytest.raises(Conflict, check=transcribed()):
             await it.engine.propose(to_one_who_has)
         await send(it, id, NAME, YES, BOB)
         await has_no_vote(it, id, ANN, "has decided with the vote")
@@ -308,11 +309,11 @@ async def test_whoever_started_it_is_asked_back_and_replies() -> None:
     mail = Mail()
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminds(approvers=["ann"]), by=SUE)
-        with pytest.raises(Conflict, match="nothing about step boss waits for a reply"):
+        with pytest.raises(Conflict, check=transcribed("boss")):
             await say(it, id, SUE, REPLIED, "well")
         await say(it, id, ANN, ASKED_BACK, "Which order?")
         assert [(one["may_answer"], one["may_reply"]) for one in await listed(it, SUE)] == [(False, True)]
-        with pytest.raises(RequestInvalid, match="has not started"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await say(it, id, EVE, REPLIED, "mine")
         await say(it, id, SUE, REPLIED, "The last one")
         assert await listed(it, SUE) == []
@@ -323,7 +324,7 @@ async def test_whoever_started_it_is_asked_back_and_replies() -> None:
 
         for _ in range(talk_max - 2):
             await say(it, id, ANN, ASKED_BACK, "And?")
-        with pytest.raises(Conflict, match="limit talk_max"):
+        with pytest.raises(Conflict, check=transcribed()):
             await say(it, id, ANN, ASKED_BACK, "And?")
         await say(it, id, SUE, REPLIED, "Nothing else")
         await send(it, id, NAME, YES, ANN)
@@ -333,5 +334,5 @@ async def test_whoever_started_it_is_asked_back_and_replies() -> None:
 async def test_nobody_is_asked_back_where_nobody_has_started_it() -> None:
     async with level2() as it:
         id = await waiting(it, asks())
-        with pytest.raises(Conflict, match="nobody can be asked"):
+        with pytest.raises(Conflict, check=transcribed()):
             await say(it, id, ANN, ASKED_BACK, "Why?")

@@ -16,6 +16,7 @@ from node.features.dead_letters.questions import ListLetters
 from node.features.dead_letters.views import LetterFilter
 from tests.forward_rig import engine_of
 from tests.level2_rig import level2, output, results
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import raise_level
 from workflow import codec
 from workflow.steps.base import HttpFailed, HttpRequest, HttpResponse
@@ -232,7 +233,7 @@ async def test_a_loop_that_waits_says_in_which_round_it_is():
             await asyncio.sleep(0)
             reasons = (await node_.engine.why(view.id)).reasons
             found = [(reason.step, reason.path) for reason in reasons]
-        assert (reasons[0].step, reasons[0].text) == ("loop", "round 2 of the loop is under way")
+        assert (reasons[0].step, reasons[0].text) == ("loop", transcribed("2"))
 
 
 def halves(items: str, **more: Any) -> dict[str, Any]:
@@ -251,7 +252,7 @@ async def test_the_item_that_failed_is_named():
         (row,) = (await node_.engine.list(limit=1)).items
     assert view.error is not None
     assert (view.error.path, view.error.place, view.error.item) == ((137,), "share[137]", "138")
-    assert (row.error_message or "").startswith("share[137] (138): expression.expression: division by zero")
+    assert (row.error_message or "") == transcribed("share[137] (138)", "expression.expression")
 
 
 async def test_items_of_nested_loops_are_named_and_handed_to_an_error_port():

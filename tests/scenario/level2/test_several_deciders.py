@@ -17,6 +17,7 @@ from node.features.rules.state import PutGrant
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
 from tests.scenario.level2.test_running import edges, node
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import settle
 from tests.waiting import until
 from workflow import codec
@@ -119,7 +120,7 @@ async def test_nobody_alone_gives_a_value_in_the_place_of_what_several_decide(wh
             (id, fork),
             (parent.id, Skip("sub", (), yes)),
         ):
-            with acting_as(who), pytest.raises(RequestInvalid, match="2 people decide approval boss"):
+            with acting_as(who), pytest.raises(RequestInvalid, check=transcribed("2", "boss")):
                 await it.engine.operate(execution, operation)
         assert waits(it, id) == [NAME]
 
@@ -155,7 +156,7 @@ async def test_two_logins_of_one_person_in_the_same_moment_count_once() -> None:
         it.rig.log.held = False
         it.rig.log.commit()
         await sent[0]
-        with pytest.raises(Conflict, match="local:ann has decided already, as token:4f1c"):
+        with pytest.raises(Conflict, check=transcribed("local:ann", "token:4f1c")):
             await sent[1]
         await sent[2]
         await send(it, id, NAME, YES, EVE)
@@ -188,7 +189,7 @@ async def test_fewer_approvers_than_are_needed_fail_the_step_at_once(approvers: 
     async with level2() as it:
         view = await it.run(asks(needed=2, approvers=approvers))
         assert view.error is not None
-        assert "approval.needed is 2, and its approvers are fewer" in view.error.message
+        assert view.error.message == transcribed("approval.needed", "2")
 
 
 async def test_items_of_a_loop_are_each_decided_by_several() -> None:
@@ -312,7 +313,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
         id = await waiting(it, payload, "go", by=ANN)
         for who in (EVE, BOB):
             await send(it, id, NAME, YES, who)
-        with pytest.raises(Conflict, match="local:eve has decided approval:boss already"):
+        with pytest.raises(Conflict, check=transcribed("local:eve", "approval:boss")):
             await send(it, id, NAME, YES, EVE)
         await send(it, id, "break", None, EVE)
         assert (await it.end(id)).status == "failed"
@@ -361,9 +362,7 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
             "missing": 1,
             "not_starter": [ANN.subject],
         }
-        assert reason.text.endswith(
-            f"; {EVE.subject}, {BOB.subject} agreed, and 1 more must; not {ANN.subject}, who started it"
-        )
+        assert reason.text == transcribed(EVE.subject, BOB.subject, "1", ANN.subject)
         events = [each for each in await it.engine.history(id) if each.type == "decision_counted"]
         assert [(each.step, each.detail) for each in events] == [
             ("boss", {"by": EVE.subject, "approved": True, "missing": 2}),

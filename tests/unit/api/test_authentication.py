@@ -13,6 +13,7 @@ from node.api.authentication import Authenticator, Grants, Shown, Unauthenticate
 from node.api.local_access import LocalCredential
 from node.api.tls import grants_of_certificate
 from node.coordinator.state.api_tokens import ApiToken, new_secret
+from tests.transcripts import transcribed
 from tests.unit.api.test_jwt_tokens import Issuer, token
 
 NOW = 2_000_000_000.0
@@ -61,7 +62,7 @@ async def test_a_jwt_says_when_its_owner_has_logged_in_or_at_least_when_it_was_m
     assert login_at(await tokens(token(iat=1000, auth_time=500))) == 500.0
     assert login_at(await tokens(token(iat=1000))) == 1000.0
     assert login_at(await tokens(token())) == 0.0
-    with pytest.raises(Unauthenticated, match="auth_time is no time"):
+    with pytest.raises(Unauthenticated, check=transcribed("auth_time")):
         await tokens(token(auth_time="yesterday"))
 
 

@@ -17,6 +17,7 @@ from node.api.issuer import Issuer as Logins
 from node.api.jwt_tokens import JwtTokens
 from node.api.problems import ApiError
 from node.errors import Overloaded, Unavailable
+from tests.transcripts import transcribed
 from tests.unit.api.test_jwt_tokens import ISSUER, SETTINGS, Issuer, token
 
 PAGE = "https://flows.example.org/"
@@ -74,7 +75,7 @@ async def test_of_the_tokens_the_one_is_taken_that_lets_in() -> None:
     login = await issuer.logins.renew("r2")
     assert (login.grants.subject, login.refresh_token) == ("jwt:anna", "s")
     issuer.answer = 200, {"id_token": token(aud="billing"), "access_token": "opaque"}
-    with pytest.raises(ApiError, match="let nobody in here: the token is for another audience"):
+    with pytest.raises(ApiError, check=transcribed()):
         await issuer.logins.renew("r3")
 
 
@@ -99,7 +100,7 @@ async def test_an_issuer_that_keeps_refresh_tokens_need_not_say_them_again() -> 
 async def test_an_issuer_that_makes_no_sense_is_away_and_nobody_is_refused(answer: tuple[int, Any]) -> None:
     issuer = Answering()
     issuer.answer = answer
-    with pytest.raises(Unavailable, match="cannot be asked now"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await issuer.logins.begin_device()
 
 
@@ -131,9 +132,7 @@ async def test_what_the_issuer_says_cannot_act_on_a_terminal_nor_last_for_ever()
 async def test_a_client_that_the_issuer_does_not_take_is_a_matter_for_operators() -> None:
     issuer = Answering()
     issuer.answer = 401, {"error": "invalid_client", "error_description": "unknown\nclient"}
-    with pytest.raises(
-        ApiError, match=r"does not take the client console: invalid_client: unknown\?client"
-    ) as refused:
+    with pytest.raises(ApiError, check=transcribed("console", "invalid_client", "unknown?client")) as refused:
         await issuer.logins.renew("r5")
     assert "--oidc-client-id" in refused.value.what_to_do
 
@@ -144,7 +143,7 @@ async def test_endpoints_that_have_moved_are_found_at_the_next_try() -> None:
     with pytest.raises(Unavailable):
         await issuer.logins.renew("r6")
     del issuer.about["device_authorization_endpoint"]
-    with pytest.raises(ApiError, match="has no device flow"):
+    with pytest.raises(ApiError, check=transcribed()):
         await issuer.logins.begin_device()
 
 
@@ -181,14 +180,14 @@ async def test_so_many_wait_for_the_issuer_and_no_more() -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "problem"),
+    "settings",
     [
-        ({"oidc_client_id": "c"}, "need the issuer"),
-        ({"oidc_issuer": ISSUER, "oidc_grants": ("a=admin",)}, "needs the audience, or the id of a client"),
+        {"oidc_client_id": "c"},
+        {"oidc_issuer": ISSUER, "oidc_grants": ("a=admin",)},
     ],
 )
-def test_settings_of_a_client_that_lack_something_are_refused(settings: Any, problem: str) -> None:
-    with pytest.raises(ValueError, match=problem):
+def test_settings_of_a_client_that_lack_something_are_refused(settings: Any) -> None:
+    with pytest.raises(ValueError, check=transcribed()):
         AccessSettings(**settings).check("127.0.0.1")
     AccessSettings(oidc_issuer=ISSUER, oidc_grants=("a=admin",), oidc_client_id="c").check("127.0.0.1")
 

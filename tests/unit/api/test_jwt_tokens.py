@@ -26,6 +26,7 @@ from node.api.jwt_tokens import (
     groups_max,
 )
 from node.errors import Unavailable
+from tests.transcripts import transcribed
 
 ISSUER = "https://login.example.org"
 KEY, OTHER = (rsa.generate_private_key(public_exponent=65537, key_size=2048) for _ in range(2))
@@ -254,7 +255,7 @@ async def test_a_clock_that_is_off_is_told_as_that(issuer: Issuer, claim: str) -
 
 
 async def test_documents_come_over_tls_only() -> None:
-    with pytest.raises(ValueError, match="not https"):
+    with pytest.raises(ValueError, check=transcribed()):
         await fetch_document("http://login.example.org/keys")
 
 

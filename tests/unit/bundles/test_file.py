@@ -24,6 +24,7 @@ from node.errors import Conflict, NotFound
 from tests import bundles_rig
 from tests.features.migrations.test_every_moment import agreeing, drawn, valid
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from tests.unit.bundles.files import bundle_of, changed, eventful, order, unzipped, zip_of
 from tests.unit.coordinator.test_recording import wander
 from tests.unit.moments.scene import Answers, Scene, plain
@@ -85,7 +86,7 @@ def with_inputs(bundle, encoded):
 
 
 def test_what_cannot_be_read_by_a_person_is_not_packed(bundle):
-    with pytest.raises(Conflict, match="cannot be put into a bundle"):
+    with pytest.raises(Conflict, check=transcribed()):
         packed(with_inputs(bundle, msgpack.packb({"iban": msgpack.ExtType(99, b"hidden")})))
 
 
@@ -221,7 +222,7 @@ async def test_each_moment_of_a_file_is_that_of_its_execution():
 
 def test_a_child_that_is_left_out_is_not_found_with_the_reason(bundle):
     lacking = ReadingOfBundle(replace(bundle, left_out={"c": "it is kept no longer"}))
-    with pytest.raises(NotFound, match="execution c is not in this bundle: it is kept no longer"):
+    with pytest.raises(NotFound, check=transcribed("c")):
         lacking.timeline("c")
 
 

@@ -16,6 +16,7 @@ from node.bundles.reading import ReadingOfBundle
 from node.bundles.texts import checksum_of
 from node.coordinator.state.levels import LEVEL
 from node.errors import TooLarge
+from tests.transcripts import transcribed
 from tests.unit.bundles.files import changed, eventful, unzipped, zip_of
 
 MIB = 1 << 20
@@ -250,5 +251,5 @@ def test_a_plan_that_contradicts_itself_gives_a_reason(data):
     bundle = unpacked(
         changed(data, "recording.json", lambda it: it["plan"]["edges"][0].update(target_segment=99))
     )
-    with pytest.raises(BundleInvalid, match="do not fit together"):
+    with pytest.raises(BundleInvalid, check=transcribed()):
         ReadingOfBundle(bundle).timeline(bundle.id)

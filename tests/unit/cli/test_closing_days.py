@@ -13,6 +13,7 @@ import pytest
 
 from cli.closing_days import make_calendar, read_weekdays
 from node.features.schedules.when.calendar import calendar_of
+from tests.transcripts import Transcribed, transcribed
 
 pytest.importorskip("holidays", reason="holidays is not here: pip install 'thaiyyal-node[calendars]'")
 pytest.importorskip("icalendar", reason="icalendar is not here: pip install 'thaiyyal-node[calendars]'")
@@ -117,10 +118,10 @@ def test_estimated_holidays_are_told() -> None:
 
 
 @pytest.mark.parametrize(
-    ("country", "hint"), [("Germny", "did you mean DE?"), ("DE-XX", "BY"), ("XX", "two letters")]
+    ("country", "hint"), [("Germny", transcribed("DE")), ("DE-XX", transcribed("BY")), ("XX", transcribed())]
 )
-def test_an_unknown_country_or_part_is_refused_with_what_there_is(country: str, hint: str) -> None:
-    assert hint in refusal(countries=[country])
+def test_an_unknown_country_or_part_is_refused_with_what_there_is(country: str, hint: Transcribed) -> None:
+    assert refusal(countries=[country]) == hint
 
 
 @pytest.mark.parametrize(
@@ -145,19 +146,19 @@ def test_single_days_and_times_are_read_as_people_write_them(text: str, expected
 @pytest.mark.parametrize(
     ("text", "hint"),
     [
-        ("24.12.2027", "write the date as 2027-12-24"),
-        ("2027-02-30", "is no date"),
-        ("2027-12-24T12:00 party", "until when?"),
-        ("2027-12-24/28", "what is '/28'?"),
-        ("2027-12-24/2027-12-20", "ends before it begins"),
-        ("2027-12-20T18:00/2027-12-27", "both with a time"),
-        ("2027-12-20T18:00Z/2027-12-27T06:00Z", "leave out 'Z'"),
-        ("1999-01-01/2999-12-31", "more than 10,000 days"),
-        ("9999-12-31", "too far away"),
+        ("24.12.2027", transcribed("2027-12-24")),
+        ("2027-02-30", transcribed()),
+        ("2027-12-24T12:00 party", transcribed()),
+        ("2027-12-24/28", transcribed("/28")),
+        ("2027-12-24/2027-12-20", transcribed()),
+        ("2027-12-20T18:00/2027-12-27", transcribed()),
+        ("2027-12-20T18:00Z/2027-12-27T06:00Z", transcribed("'Z'")),
+        ("1999-01-01/2999-12-31", transcribed("10,000")),
+        ("9999-12-31", transcribed()),
     ],
 )
-def test_a_day_that_is_not_clear_is_refused_with_what_to_write(text: str, hint: str) -> None:
-    assert hint in refusal(closed=[text])
+def test_a_day_that_is_not_clear_is_refused_with_what_to_write(text: str, hint: Transcribed) -> None:
+    assert refusal(closed=[text]) == hint
 
 
 def test_an_event_of_days_ends_before_its_last_date_and_free_ones_close_too(saved: Saved) -> None:
@@ -185,8 +186,7 @@ def test_what_is_cancelled_or_free_for_an_hour_closes_nothing(saved: Saved) -> N
     )
     assert closed(files=[file]) == ["2027-12-20T18:00/2027-12-27T06:00 Freeze"]
     told = notes(files=[file])
-    assert "marked as free: Lunch" in told
-    assert "have no end: A day without an end" in told
+    assert told == transcribed("Lunch")
     assert "Gone" not in told
 
 
@@ -199,8 +199,7 @@ def test_of_google_s_holidays_observances_close_nothing_and_those_of_regions_are
     )
     assert closed(files=[file]) == ["2027-01-01 New Year", "2027-01-06 Epiphany"]
     told = notes(files=[file])
-    assert "are observances: Mother's Day" in told
-    assert "a part of the country close, too: Epiphany;" in told
+    assert told == transcribed("Mother's Day", "Epiphany")
 
 
 def test_events_repeat_without_those_that_were_deleted_moved_or_are_beyond_the_end(saved: Saved) -> None:
@@ -252,8 +251,8 @@ def test_times_are_turned_into_those_of_one_zone(saved: Saved) -> None:
     ]
     for head in ("X-WR-TIMEZONE:Asia/Bangkok", "X-WR-TIMEZONE;VALUE=TEXT:Asia/Bangkok"):
         assert closed(files=[saved(utc, head=head)]) == ["2027-06-03T23:00/2027-06-04T01:00 U"]
-    assert "times are those of UTC" in notes(files=[saved(utc)])
-    assert "did you mean 'Europe/Berlin'" in refusal(files=[saved(utc)], zone="Europe/Berln")
+    assert notes(files=[saved(utc)]) == transcribed("UTC")
+    assert refusal(files=[saved(utc)], zone="Europe/Berln") == transcribed("Europe/Berlin")
 
 
 def test_times_of_a_zone_that_only_a_file_knows_are_never_turned_without_a_word(saved: Saved) -> None:
@@ -263,56 +262,52 @@ def test_times_of_a_zone_that_only_a_file_knows_are_never_turned_without_a_word(
         f"SUMMARY:Day\nDTSTART;{zone}:20270604T000000\nDTEND;{zone}:20270605T000000",
     )
     assert closed(files=[file]) == ["2027-06-01T18:00/2027-06-01T20:00 Freeze", "2027-06-04 Day"]
-    assert "they stay as they are written, times of a zone that only this file knows: Freeze" in notes(
-        files=[file]
-    )
-    assert "leave out --zone" in refusal(files=[file], zone="UTC")
+    assert notes(files=[file]) == transcribed("Freeze")
+    assert refusal(files=[file], zone="UTC") == transcribed("--zone")
 
 
 @pytest.mark.parametrize(
     ("event", "cause"),
     [
-        ("SUMMARY:Odd\nDTSTART:20270101\nRRULE:FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30", "days that never come"),
-        ("SUMMARY:Odd\nDTSTART:20270101T080000\nRRULE:FREQ=HOURLY", "HOURLY"),
-        ("SUMMARY:Odd\nDTSTART:20270101T080000\nRRULE:FREQ=DAILY;BYHOUR=8,12", "BYHOUR"),
-        ("SUMMARY:Odd\nDTSTART:20270101\nRRULE:YD1 12 24 #0", "cannot be read"),
-        ("SUMMARY:Odd\nDTSTART:2027-01-01", "DTSTART cannot be '2027-01-01'"),
-        ("SUMMARY:Odd\nDTSTART:20270101\nDTEND:20261231", "ends before it begins"),
-        ("SUMMARY:Odd\nDTSTART:20270101\nRECURRENCE-ID;RANGE=THISANDFUTURE:20270101", "RANGE"),
-        ("SUMMARY:Odd", "no beginning"),
-        ('SUMMARY;ALTREP="a:b":Odd\nDTSTART;TZID="UTC+1:00":2027', "'Odd' (2027): DTSTART"),
+        ("SUMMARY:Odd\nDTSTART:20270101\nRRULE:FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30", transcribed()),
+        ("SUMMARY:Odd\nDTSTART:20270101T080000\nRRULE:FREQ=HOURLY", transcribed("HOURLY")),
+        ("SUMMARY:Odd\nDTSTART:20270101T080000\nRRULE:FREQ=DAILY;BYHOUR=8,12", transcribed("BYHOUR")),
+        ("SUMMARY:Odd\nDTSTART:20270101\nRRULE:YD1 12 24 #0", transcribed()),
+        ("SUMMARY:Odd\nDTSTART:2027-01-01", transcribed("DTSTART", "2027-01-01")),
+        ("SUMMARY:Odd\nDTSTART:20270101\nDTEND:20261231", transcribed()),
+        ("SUMMARY:Odd\nDTSTART:20270101\nRECURRENCE-ID;RANGE=THISANDFUTURE:20270101", transcribed("RANGE")),
+        ("SUMMARY:Odd", transcribed()),
+        ('SUMMARY;ALTREP="a:b":Odd\nDTSTART;TZID="UTC+1:00":2027', transcribed("'Odd' (2027): DTSTART")),
     ],
 )
-def test_an_event_that_cannot_be_read_is_refused_by_its_name(saved: Saved, event: str, cause: str) -> None:
+def test_an_event_that_cannot_be_read_is_refused_by_its_name(
+    saved: Saved, event: str, cause: Transcribed
+) -> None:
     message = refusal(files=[saved(event)])
     assert message.startswith("days.ics: event 'Odd' (")
-    assert cause in message
+    assert message == cause
 
 
 @pytest.mark.parametrize(
-    ("content", "cause"),
+    "content",
     [
-        (b"", "is empty"),
-        (b"\n<!DOCTYPE html><title>Sign in</title>", "is a web page"),
-        (b"PK\3\4\0\0", "is a ZIP archive"),
-        (b"24.12.2027;Christmas Eve\n", "is no calendar"),
-        (b"BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20271224\n", "breaks off"),
-        (b"BEGIN:VCALENDAR\nBEGIN:VTODO\nEND:VTODO\nEND:VCALENDAR\n", "has no events"),
-        (b"BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20271224\nEND:VCALENDAR\n", "has not ended"),
+        b"",
+        b"\n<!DOCTYPE html><title>Sign in</title>",
+        b"PK\3\4\0\0",
+        b"24.12.2027;Christmas Eve\n",
+        b"BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20271224\n",
+        b"BEGIN:VCALENDAR\nBEGIN:VTODO\nEND:VTODO\nEND:VCALENDAR\n",
+        b"BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20271224\nEND:VCALENDAR\n",
     ],
 )
-def test_a_file_that_is_no_whole_calendar_is_refused_with_the_cause(
-    tmp_path: Path, content: bytes, cause: str
-) -> None:
+def test_a_file_that_is_no_whole_calendar_is_refused_with_the_cause(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "days.ics"
     file.write_bytes(content)
-    assert cause in refusal(files=[str(file)])
+    assert refusal(files=[str(file)]) == transcribed()
 
 
 def test_an_address_is_no_file() -> None:
-    assert "curl -fLo closing-days.ics https://example.org/a.ics" in refusal(
-        files=["webcal://example.org/a.ics"]
-    )
+    assert refusal(files=["webcal://example.org/a.ics"]) == transcribed("https://example.org/a.ics")
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r", "\r\r\n"])
@@ -344,20 +339,20 @@ def test_closed_days_are_known_as_far_as_the_shortest_source_goes(saved: Saved) 
     assert (
         made(countries=["DE"], files=[one_year])["until"] == "2028-01-01"
     )  # New Year's Day ends the list of 2027
-    assert "as far as 2027.ics goes" in notes(countries=["DE"], files=[one_year])
+    assert notes(countries=["DE"], files=[one_year]) == transcribed("2027.ics")
     assert made(countries=["DE"], files=[one_year], until="2030-12-31")["until"] == "2030-12-31"
     assert made(closed=["2027-05-07"])["until"] == "2027-12-31"
-    assert "is over" in refusal(countries=["DE"], until="2026-12-23")
+    assert refusal(countries=["DE"], until="2026-12-23") == transcribed()
 
 
 def test_a_file_that_is_over_is_refused(saved: Saved) -> None:
-    assert "its last event was on 2025-12-24: get a newer one" in refusal(files=[saved("DTSTART:20251224")])
+    assert refusal(files=[saved("DTSTART:20251224")]) == transcribed("2025-12-24")
 
 
 def test_more_dates_than_a_calendar_takes_are_refused(saved: Saved) -> None:
     hours = [f"DTSTART:20270101T{hour:02}0000\nDURATION:PT30M\nRRULE:FREQ=DAILY" for hour in range(20)]
     assert len(made(files=[saved(*hours[:13])])["closed"]) == 13 * (365 + 366)
-    assert "at most 10,000" in refusal(files=[saved(*hours)])
+    assert refusal(files=[saved(*hours)]) == transcribed("10,000")
 
 
 def test_a_missing_library_is_told_with_the_command_that_installs_it(
@@ -371,7 +366,6 @@ def test_a_missing_library_is_told_with_the_command_that_installs_it(
 
 
 def test_nothing_closed_is_refused(saved: Saved) -> None:
-    assert "what is closed?" in refusal()
+    assert refusal() == transcribed()
     message = refusal(files=[saved("SUMMARY:Gone\nDTSTART:20271224T000000")])
-    assert "nothing would be closed" in message
-    assert "have no end: Gone" in message
+    assert message == transcribed("Gone")

@@ -17,6 +17,7 @@ from cli.processes import node_environment
 from cli.reload import Reloading, tell_origins, warn_of_unknown_variables
 from cli.start_options import start_settings
 from node.process.settings import NodeSettings
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 
 
@@ -90,25 +91,25 @@ async def test_runners_that_follow_the_load_give_way_to_a_number_that_goes_befor
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("\nslotz = 4", "a.toml:2: no setting `slotz`; did you mean `slots`?"),
-        ("tasks_queued_max = 4", "it is a limit: limit = { tasks_queued_max = … }"),
-        ("slots: 4", "A setting is written `name = value`."),
-        ("data_dir = /var/lib", "Text stands in quotes"),
-        ("api_open = 'yes'", "a.toml:1: `api_open` must be true or false, not yes"),
-        ("#\n\tslots_max\t= 5000", "a.toml:2: `slots_max`: 5000 is not in the range 1<=x<=1024"),
-        ("[limit]\nslots = 4", "`slots` stands below [limit] and so belongs to it"),
-        ("role = 'worker'", "the first start with --role worker needs --join"),
-        ("api_tls_cert = 'no.pem'", "no.pem' does not exist"),
+        ("\nslotz = 4", transcribed("a.toml:2", "slotz", "slots")),
+        ("tasks_queued_max = 4", transcribed("tasks_queued_max")),
+        ("slots: 4", transcribed()),
+        ("data_dir = /var/lib", transcribed()),
+        ("api_open = 'yes'", transcribed("a.toml:1", "api_open", "yes")),
+        ("#\n\tslots_max\t= 5000", transcribed("a.toml:2", "slots_max", "5000", "1024")),
+        ("[limit]\nslots = 4", transcribed("slots", "[limit]")),
+        ("role = 'worker'", transcribed("--role", "--join")),
+        ("api_tls_cert = 'no.pem'", transcribed("no.pem")),
     ],
 )
 async def test_a_mistake_is_shown_with_its_place_and_what_is_allowed(
-    command: Command, started: list[NodeSettings], text: str, told: str
+    command: Command, started: list[NodeSettings], text: str, told: Transcribed
 ) -> None:
     Path("a.toml").write_text(text)
     for arguments in (("config", "check", "a.toml"), ("start", "--config", "a.toml")):
         result = await command(*arguments)
         assert result.status == 2
-        assert told in result.err
+        assert result.err == told
     assert not started
 
 
@@ -116,7 +117,7 @@ async def test_a_wrong_variable_is_named(
     command: Command, started: list[NodeSettings], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("THAIYYAL_SLOTS", "many")
-    assert "THAIYYAL_SLOTS: `slots`: 'many' is not a number" in (await command("start")).err
+    assert (await command("start")).err == transcribed("THAIYYAL_SLOTS", "slots")
 
 
 async def test_each_value_is_shown_with_its_origin_and_no_secret_is(
@@ -170,7 +171,7 @@ def test_a_running_node_takes_the_level_of_the_log_and_names_what_needs_a_restar
     told, refused = caplog.records
     assert levels == ["debug"]
     assert (vars(told)["changed"], vars(told)["need_a_restart"]) == (["log_level"], ["slots"])
-    assert "Invalid value" in vars(refused)["reason"]
+    assert vars(refused)["reason"] == transcribed()
 
 
 def test_a_start_says_which_settings_are_not_from_its_command_line(
@@ -224,16 +225,16 @@ async def test_resources_come_from_a_file_a_variable_or_flags(
 @pytest.mark.parametrize(
     ("given", "words"),
     [
-        ("gpu", "is not NAME=AMOUNT"),
-        ("gpu=0", "a whole number from 1"),
-        ("memory=3", "needs a unit"),
-        ("slots=3", "no name for something countable"),
-        ("gpu=1,gpu=2", "given twice"),
-        (",".join(f"thing{number}=1" for number in range(17)), "at most 16"),
+        ("gpu", transcribed()),
+        ("gpu=0", transcribed()),
+        ("memory=3", transcribed()),
+        ("slots=3", transcribed()),
+        ("gpu=1,gpu=2", transcribed()),
+        (",".join(f"thing{number}=1" for number in range(17)), transcribed("16")),
     ],
 )
 async def test_resources_that_make_no_sense_are_refused(
-    command: Command, started: list[NodeSettings], given: str, words: str
+    command: Command, started: list[NodeSettings], given: str, words: Transcribed
 ) -> None:
     refused = await command("start", "--resources", given)
-    assert (refused.status, words in refused.err, started) == (2, True, [])
+    assert (refused.status, refused.err, started) == (2, words, [])

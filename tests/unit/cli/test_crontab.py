@@ -16,6 +16,7 @@ from cli.options import as_declared
 from cli.shell_words import ShellUnclear, read_command
 from node.features.schedules.definition import definition_of
 from node.features.schedules.starting import filled
+from tests.transcripts import Transcribed, transcribed
 from workflow import codec
 
 RUN = "thaiyyal-node run --id report"
@@ -132,44 +133,44 @@ def test_dates_follow_the_clocks_that_the_command_has(read: Read) -> None:
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        ("/usr/local/bin/backup.sh", "starts no workflow"),
-        ("thaiyyal-node backup /srv/copy", "starts no workflow"),
-        ("thaiyyal-node run report.json", "runs the file report.json"),
-        ("thaiyyal-node run --no-wait", "names no workflow"),
-        (f"{RUN} --local", "--local"),
-        (f"{RUN} --prio 3", "No such option"),
-        (f"{RUN} --priority high", "is no number: high"),
-        (f"{RUN} more", "the file more"),
-        (f"{RUN} --file logo=/srv/logo.png", "logo=/srv/logo.png"),
-        (f"{RUN} -i @/etc/inputs.json", "reads /etc/inputs.json at each run"),
-        (f"{RUN} -i csv=@sales.csv", "reads sales.csv at each run"),
-        (f"{RUN} -i a=1 -i a=2", "refuses"),
-        (f"{RUN} -i day=$(date +%F)", "a % without \\"),
-        (f"{RUN} -i day=$(date)", "name a form"),
-        (f"{RUN} -i day=$(date +\\%s)", "%s"),
-        (f"{RUN} -i day=$(date -d 'last month' +\\%m)", "3 March"),
-        (f"{RUN} -i day=$(date -d 'first monday' +\\%F)", "'first monday'"),
-        (f"{RUN} -i 'a={{\"y\": '$(date +\\%Y)'}}'", "numbers or JSON out of dates"),
-        (f"TZ=Nowhere {RUN} -i day=$(date +\\%F)", "unknown time zone"),
-        ("thaiyyal-node run $(hostname).json", "runs the file $(…).json"),
-        (f"{RUN} -i host=$(hostname)", "runs `hostname` in it"),
-        (f"{RUN} -i host=$HOST", "uses $HOST"),
-        (f"{RUN} -i n=$((1 + 1))", "computes"),
-        (f"{RUN} --tag day=$(date +\\%F)", "plain text"),
-        (f"{RUN} -i 'a=1", "quote"),
-        (f"{RUN} && touch /tmp/done", "goes on with '&& touch"),
-        (f"flock -n /tmp/lock {RUN}", "runs through `flock`"),
-        (f"nohup flock -n /tmp/lock {RUN}", "runs through `flock`"),
-        (f"/bin/bash -lc 'cd /srv && {RUN}'", "runs through `bash`"),
-        (f"{RUN} -i pid=$$", "uses $$"),
-        (f"{RUN} --key report", "the same key each time"),
+        ("/usr/local/bin/backup.sh", transcribed()),
+        ("thaiyyal-node backup /srv/copy", transcribed()),
+        ("thaiyyal-node run report.json", transcribed("report.json")),
+        ("thaiyyal-node run --no-wait", transcribed()),
+        (f"{RUN} --local", transcribed("--local")),
+        (f"{RUN} --prio 3", transcribed("No such option")),
+        (f"{RUN} --priority high", transcribed("high")),
+        (f"{RUN} more", transcribed()),
+        (f"{RUN} --file logo=/srv/logo.png", transcribed("logo=/srv/logo.png")),
+        (f"{RUN} -i @/etc/inputs.json", transcribed("/etc/inputs.json")),
+        (f"{RUN} -i csv=@sales.csv", transcribed("sales.csv")),
+        (f"{RUN} -i a=1 -i a=2", transcribed()),
+        (f"{RUN} -i day=$(date +%F)", transcribed()),
+        (f"{RUN} -i day=$(date)", transcribed()),
+        (f"{RUN} -i day=$(date +\\%s)", transcribed("%s")),
+        (f"{RUN} -i day=$(date -d 'last month' +\\%m)", transcribed()),
+        (f"{RUN} -i day=$(date -d 'first monday' +\\%F)", transcribed("'first monday'")),
+        (f"{RUN} -i 'a={{\"y\": '$(date +\\%Y)'}}'", transcribed()),
+        (f"TZ=Nowhere {RUN} -i day=$(date +\\%F)", transcribed()),
+        ("thaiyyal-node run $(hostname).json", transcribed("$(…).json")),
+        (f"{RUN} -i host=$(hostname)", transcribed("hostname")),
+        (f"{RUN} -i host=$HOST", transcribed("$HOST")),
+        (f"{RUN} -i n=$((1 + 1))", transcribed()),
+        (f"{RUN} --tag day=$(date +\\%F)", transcribed()),
+        (f"{RUN} -i 'a=1", transcribed()),
+        (f"{RUN} && touch /tmp/done", transcribed("'&& touch")),
+        (f"flock -n /tmp/lock {RUN}", transcribed("flock")),
+        (f"nohup flock -n /tmp/lock {RUN}", transcribed("flock")),
+        (f"/bin/bash -lc 'cd /srv && {RUN}'", transcribed("bash")),
+        (f"{RUN} -i pid=$$", transcribed("$$")),
+        (f"{RUN} --key report", transcribed()),
     ],
 )
 def test_a_line_that_would_not_do_the_same_is_left_with_the_reason(
-    read: Read, command: str, why: str
+    read: Read, command: str, why: Transcribed
 ) -> None:
     crontab = read("0 2 * * * /bin/true", f"0 2 * * * {command}")
-    assert why in reasons(crontab)[1]
+    assert reasons(crontab)[1] == why
     assert crontab.left[1].line == 2
     assert crontab.left[1].what_to_do
 
@@ -198,7 +199,7 @@ def test_a_key_is_left_out_where_each_due_time_has_its_own(
 
 @pytest.mark.parametrize("when", ["@reboot", "0 2 31 2 *", "0 25 * * *"])
 def test_a_time_that_no_schedule_has_is_left(read: Read, when: str) -> None:
-    assert "has a time that cannot be taken" in reasons(read(f"{when} {RUN}"))[0]
+    assert reasons(read(f"{when} {RUN}"))[0] == transcribed()
 
 
 def test_the_same_line_is_one_schedule_and_others_of_a_workflow_get_a_number(read: Read) -> None:
@@ -210,7 +211,7 @@ def test_the_same_line_is_one_schedule_and_others_of_a_workflow_get_a_number(rea
 
 def test_what_changes_with_the_move_is_told(read: Read) -> None:
     told = "\n".join(read("MAILTO=ops@example.org", f"0 2 * * * {RUN}").notes)
-    assert "is skipped" in told
+    assert told == transcribed()
     assert "MAILTO" in told
     assert read("MAILTO=ops@example.org", "0 2 * * * /bin/true").notes == []
 
@@ -221,7 +222,7 @@ def test_secrets_in_a_line_that_is_left_are_not_shown(read: Read) -> None:
 
 
 def test_a_file_without_lines_is_refused_and_one_from_a_web_page_is_read(read: Read) -> None:
-    with pytest.raises(click.ClickException, match="has no line that cron runs"):
+    with pytest.raises(click.ClickException, check=transcribed()):
         read("# nothing", "MAILTO=ops@example.org")
     assert [each.name for each in read(f"0 2 * * *\u00a0{RUN}\r").schedules] == ["report"]
 
@@ -231,11 +232,11 @@ def test_an_old_file_may_be_windows_1252(tmp_path: Path, capsys: pytest.CaptureF
     file.write_bytes(f"# täglich\n0 2 * * * {RUN} -i shop=Süd\n".encode("cp1252"))
     (schedule,) = read_crontab(str(file), zone=ZONE).schedules
     assert schedule.body["inputs"] == {"shop": "Süd"}
-    assert "have a look at its accents" in capsys.readouterr().err
+    assert capsys.readouterr().err == transcribed()
 
 
 def test_a_timer_of_systemd_is_not_read_and_says_so(read: Read) -> None:
-    with pytest.raises(click.ClickException, match=r"unit of systemd.*OnCalendar=\*-\*-\* 02:00:00"):
+    with pytest.raises(click.ClickException, check=transcribed("OnCalendar=*-*-* 02:00:00")):
         read("[Unit]", "Description=Report", "[Timer]", "OnCalendar=*-*-* 02:00:00")
 
 

@@ -25,6 +25,7 @@ from cli.debug.orders import (
     path_of,
     step_as_value,
 )
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal.client import ApiError, Event, NotRecorded
 from thaiyyal.moments import origin_of
@@ -65,7 +66,7 @@ def test_a_misused_command_says_how_it_is_evaluated_instead(line: str) -> None:
 
 def test_a_round_is_read_in_every_spelling_that_is_shown() -> None:
     assert [path_of(text) for text in ("2,0", "2.0", "[2][0]", "")] == [(2, 0)] * 3 + [()]
-    with pytest.raises(ValueError, match="is no round"):
+    with pytest.raises(ValueError, check=transcribed()):
         path_of("-1")
 
 
@@ -83,9 +84,7 @@ def test_completion_offers_what_fits_the_place_in_the_line() -> None:
 
 
 def test_a_step_that_is_typed_as_a_value_is_answered_with_its_expression() -> None:
-    assert step_as_value("discount[2].total", ["discount"]) == (
-        "the result of that step is `node.discount`, after `goto discount[2]`"
-    )
+    assert step_as_value("discount[2].total", ["discount"]) == (transcribed("node.discount", "discount[2]"))
     assert step_as_value("discounts", ["discount"]) is None
 
 
@@ -98,7 +97,7 @@ def test_a_script_is_read_as_any_system_saves_it(encoding: str, end: str) -> Non
 
 def test_a_script_that_is_no_unicode_is_refused_at_its_line() -> None:
     saved = "# größe\nback\ngoto größe".encode("cp1252")
-    with pytest.raises(CannotDo, match="line 3 is not UTF-8"):
+    with pytest.raises(CannotDo, check=transcribed("3", "UTF-8")):
         list(script_lines(io.BufferedReader(io.BytesIO(saved))))
 
 
@@ -126,7 +125,7 @@ EVENTS = [
 def test_moves_within_a_round_pass_over_other_rounds_and_later_loops() -> None:
     round = Named("outer", (1,))
     assert [places.moved_within(EVENTS, round, 4, by) for by in (1, 2, 99, -99)] == [6, 7, 7, 3]
-    with pytest.raises(CannotDo, match=r"outer\[1\] has no later event"):
+    with pytest.raises(CannotDo, check=transcribed("outer[1]", "later")):
         places.moved_within(EVENTS, round, 7, 1)
     assert [places.loop_around(EVENTS, (1,), at).step for at in (7, 10)] == ["outer", "later"]
 
@@ -144,9 +143,9 @@ def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
     heres = [(), (1,), (1, 1)]
     assert [places.meant(EVENTS, Named("work"), here).path for here in heres] == [(0, 0), (1, 0), (1, 1)]
     assert places.meant(EVENTS, Named("tiny", (1500,)), ()) == Named("tiny", (1500,))
-    with pytest.raises(CannotDo, match=r"no work\[4\], only work\[0\]\[0\], "):
+    with pytest.raises(CannotDo, check=transcribed("work[4]", "work[0][0]")):
         places.meant(EVENTS, Named("work", (4,)), ())
-    with pytest.raises(CannotDo, match="did you mean work"):
+    with pytest.raises(CannotDo, check=transcribed("work")):
         places.meant(EVENTS, Named("wrok"), ())
 
 
@@ -193,30 +192,32 @@ def test_the_caret_stays_under_its_place_behind_wide_letters_and_in_a_long_line(
 @pytest.mark.parametrize(
     ("last_event", "exact_until", "said"),
     [
-        (0, None, "no event can be shown: the execution has no recording"),
-        (40, None, "events 1 to 40 can be shown: the recording ends there"),
-        (39, 41, "events 1 to 39 can be shown: computed again, event 41 comes out otherwise"),
+        (0, None, transcribed()),
+        (40, None, transcribed("40")),
+        (39, 41, transcribed("39", "41")),
     ],
 )
-def test_what_is_not_recorded_is_told_plainly(last_event: int, exact_until: int | None, said: str) -> None:
+def test_what_is_not_recorded_is_told_plainly(
+    last_event: int, exact_until: int | None, said: Transcribed
+) -> None:
     error = NotRecorded(409, {"code": "not_recorded", "last_event": last_event, "exact_until": exact_until})
-    assert wording.refusal_lines(error, None, None)[0].startswith(said)
+    assert wording.refusal_lines(error, None, None)[0] == said
 
 
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ("fork ID", "either before a STEP, or --at"),
-        ("fork ID a --at 3", "either before a STEP, or --at"),
-        ("fork ID --at 3 --path 1", "--path is the round of a STEP"),
-        ("fork ID a --workflow w.json --version 2", "either --workflow or --version"),
-        ("debug ID --at 0", "is no event"),
-        ("debug ID --path x", "is no round"),
+        ("fork ID", transcribed("--at")),
+        ("fork ID a --at 3", transcribed("--at")),
+        ("fork ID --at 3 --path 1", transcribed("--path")),
+        ("fork ID a --workflow w.json --version 2", transcribed("--workflow", "--version")),
+        ("debug ID --at 0", transcribed()),
+        ("debug ID --path x", transcribed()),
     ],
 )
 async def test_options_that_contradict_are_refused_before_a_node_is_asked(
-    command: Command, arguments: str, said: str
+    command: Command, arguments: str, said: Transcribed
 ) -> None:
     status, _, err = await command(*arguments.split())
     assert status == 2
-    assert said in err
+    assert err == said

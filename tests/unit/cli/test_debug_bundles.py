@@ -25,6 +25,7 @@ from node.bundles.file import packed, unpacked
 from node.coordinator.replay.process import limits
 from tests import bundles_rig
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from tests.unit.bundles.files import changed, eventful
 from thaiyyal.client import ApiError
 
@@ -111,8 +112,7 @@ async def test_stand_ins_masks_missing_children_and_edits_are_told(debug, incide
     status, out, err = await debug(incident, "--json", lines=["inputs.a", "into ship"])
     answer = json.loads(out)
     assert (status, answer["stand_ins"], answer["masked"]) == (4, True, ["[payment]"])
-    assert "its values are stand-ins but node.price" in err
-    assert "somebody has changed recording.json in it" in err
+    assert err == transcribed("node.price", "recording.json")
     assert f"Error: execution {child} is not in this bundle: it is kept no longer" in err
 
 
@@ -124,7 +124,7 @@ async def test_no_text_of_a_file_steers_the_terminal(debug, incident):
     for more in ((), ("--json",)):
         _, out, err = await debug(incident, *more, lines=["show", "back", "inputs", "origin inputs", "fork"])
         assert "\\u009b2J" in out, err
-        assert "needs a cluster" in err
+        assert err == transcribed()
         assert (out + err).replace("\n", "").isprintable()
 
 
@@ -141,7 +141,7 @@ async def test_an_event_that_no_execution_has_gives_a_reason(debug, incident):
     incident.write_bytes(changed(data, "recording.json", begin_as_it_ends))
     for more in ((), ("--at", "1")):
         status, _, err = await debug(incident, *more)
-        assert (status, "an event that no execution has" in err) == (1, True), err
+        assert (status, err) == (1, transcribed()), err
 
 
 async def test_an_endless_expression_is_broken_off_or_ends_by_itself_and_the_next_is_answered(
@@ -174,21 +174,21 @@ async def test_its_process_has_bounded_memory_and_nothing_of_the_command_open(bu
 @pytest.mark.parametrize(
     ("arguments", "status", "said"),
     [
-        ("gone.tnx", 2, "gone.tnx: No such file or directory"),
-        ("./", 2, "this is a folder"),
-        (".", 2, "this is a folder"),
-        ("notes", 1, "notes: this is no bundle"),
-        (f"{ID} --values node.price", 2, "go with --export"),
-        (f"{ID} --identity notes", 2, "--identity opens a sealed file"),
-        (f"{ID} --export a.tnx --at 3", 2, "takes a whole execution"),
-        ("incident.tnx --export a.tnx", 2, "give its id"),
-        (f"{ID} --export incident.tnx", 2, "incident.tnx is there already"),
-        (f"{ID} --export no/a.tnx", 2, "no/a.tnx cannot be written: No such file"),
-        (f"{ID} --export /dev/null --force", 2, "is no ordinary file"),
-        (f"{ID} --export - --json", 2, "is for a pipe"),
-        (f"{ID} --export a.tnx --for age1abc", 2, "age1abc… is cut short or mistyped"),
-        (f"{ID} --export a.tnx --for ann", 2, "no public key, and no file of such"),
-        (f"{ID} --export a.tnx --for AGE-SECRET-KEY-1HIDDEN", 2, "this is a secret key"),
+        ("gone.tnx", 2, transcribed("gone.tnx: No such file or directory")),
+        ("./", 2, transcribed()),
+        (".", 2, transcribed()),
+        ("notes", 1, transcribed("notes")),
+        (f"{ID} --values node.price", 2, transcribed("--export")),
+        (f"{ID} --identity notes", 2, transcribed("--identity")),
+        (f"{ID} --export a.tnx --at 3", 2, transcribed()),
+        ("incident.tnx --export a.tnx", 2, transcribed()),
+        (f"{ID} --export incident.tnx", 2, transcribed("incident.tnx")),
+        (f"{ID} --export no/a.tnx", 2, transcribed("no/a.tnx", "No such")),
+        (f"{ID} --export /dev/null --force", 2, transcribed()),
+        (f"{ID} --export - --json", 2, transcribed()),
+        (f"{ID} --export a.tnx --for age1abc", 2, transcribed("age1abc…")),
+        (f"{ID} --export a.tnx --for ann", 2, transcribed()),
+        (f"{ID} --export a.tnx --for AGE-SECRET-KEY-1HIDDEN", 2, transcribed()),
     ],
 )
 async def test_wrong_files_and_options_are_refused_before_a_node_is_asked(
@@ -196,7 +196,7 @@ async def test_wrong_files_and_options_are_refused_before_a_node_is_asked(
 ):
     Path("notes").write_text("no ZIP")
     ended = await debug(*arguments.split())
-    assert (ended.status, said in ended.err, "HIDDEN" in ended.err) == (status, True, False), ended.err
+    assert (ended.status, ended.err, "HIDDEN" in ended.err) == (status, said, False), ended.err
     assert sorted(os.listdir()) == ["incident.tnx", "notes"]
 
 
@@ -224,7 +224,7 @@ def test_a_file_is_written_whole_or_not_at_all_for_its_owner_and_over_none_that_
 
     with pytest.raises(ZeroDivisionError):
         write("incident.tnx", lambda: 1 / 0, replaces=True)
-    with pytest.raises(click.ClickException, match="is there already"):
+    with pytest.raises(click.ClickException, check=transcribed()):
         write("a.tnx", lambda: Path("a.tnx").write_text("theirs"))
     assert (incident.read_bytes()[:2], Path("a.tnx").read_text()) == (b"PK", "theirs")
     Path("link.tnx").symlink_to("a.tnx")
@@ -284,13 +284,13 @@ def test_why_a_sealed_one_stays_shut_is_told_and_no_secret_is(incident, monkeypa
     for_ann = sealed(incident.read_bytes(), recipients_of([key_of("ann")]))
     Path("ann.pub").write_text(key_of("bob"))
     Path("broken").write_text("AGE-SECRET-KEY-1HIDDEN")
-    assert "it is sealed: give the file of your secret key, by --identity" in why(for_ann)
-    assert "sealed for somebody else" in why(for_ann, "bob")
-    assert "cut short or was changed" in why(for_ann[:-9], "ann")
-    assert "its seal is damaged" in why(for_ann[:60], "ann")
-    assert "has no secret key" in why(for_ann, "ann.pub")
-    assert "its key is damaged" in why(for_ann, "broken")
-    assert "takes the name of a file" in why(for_ann, "AGE-SECRET-KEY-1HIDDEN")
-    assert "by a passphrase" in why(b"age-encryption.org/v1\n-> scrypt c2FsdA 63\n", "ann")
+    assert why(for_ann) == transcribed("--identity")
+    assert why(for_ann, "bob") == transcribed()
+    assert why(for_ann[:-9], "ann") == transcribed()
+    assert why(for_ann[:60], "ann") == transcribed()
+    assert why(for_ann, "ann.pub") == transcribed()
+    assert why(for_ann, "broken") == transcribed()
+    assert why(for_ann, "AGE-SECRET-KEY-1HIDDEN") == transcribed()
+    assert why(b"age-encryption.org/v1\n-> scrypt c2FsdA 63\n", "ann") == transcribed()
     monkeypatch.setitem(sys.modules, "pyrage", None)
-    assert "pip install 'thaiyyal-node[debug]'" in why(for_ann, "ann")
+    assert why(for_ann, "ann") == transcribed()

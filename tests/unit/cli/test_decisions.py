@@ -17,6 +17,7 @@ from cli.agreements import moment_text
 from cli.commands import load, names
 from tests.decisions_rig import Deciding, deciding, token
 from tests.scenario.level2.test_decisions import waits
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, Result
 from tests.waiting import until
 from thaiyyal import ApiError, WaitsForAgreement
@@ -81,7 +82,7 @@ async def test_a_change_is_seen_and_agreed_to(asked_by: As, file: str) -> None:
     status, out, err = await asked_by("fay/finance", "decisions")
     assert (status, out.split("\t")[:2]) == (0, [request, "art registers payout: 1 step changed"])
     assert out.endswith("\tyou\n")
-    assert f"decisions agree {request}" in err
+    assert err == transcribed(request)
     _, out, _ = await asked_by("art/authors", "decisions")
     assert out.endswith("\t1 of finance\n")
     _, out, _ = await asked_by("fay/finance", "decisions", "show", request)
@@ -97,7 +98,7 @@ async def test_a_change_is_seen_and_agreed_to(asked_by: As, file: str) -> None:
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
     _, out, _ = await asked_by("art/authors", "decisions", "show", request)
     assert "agreed    jwt:fay, 0 s ago: as discussed\n" in out
-    assert (await asked_by("fay/finance", "decisions")).err == "nothing waits for your decision\n"
+    assert (await asked_by("fay/finance", "decisions")).err == transcribed()
     _, out, _ = await asked_by("fay/finance", "decisions", "--all", "--json")
     assert [each["status"] for each in json.loads(out)["decisions"]] == ["done"]
 
@@ -120,7 +121,7 @@ async def test_what_was_urgent_and_is_refused_is_not_said_to_be_undone(asked_by:
     await asked_by("art/authors", "workflows", "register", file, "--id", "wages", "--urgent", "INC-812")
     await asked_by("fay/finance", "decisions", "refuse", "rq-1")
     status, _, err = await asked_by("art/authors", "decisions", "wait", "rq-1")
-    assert (status, "was done as urgent, and refused afterwards" in err) == (1, True)
+    assert (status, err) == (1, transcribed())
 
 
 async def test_what_is_urgent_is_done_where_the_rule_permits_it(asked_by: As, file: str) -> None:
@@ -383,9 +384,8 @@ async def test_who_agrees_to_a_role_sees_for_how_long_and_for_what(asked_by: As)
     await asked_by(
         "sue/support", "access", "ask", "operator", "--for", "2h", "--workflow", "refund", "--why", "INC-812"
     )
-    assert (
-        "sue asks for a role: operator in refund, 2 h, for INC-812"
-        in (await asked_by("root/admins", "decisions")).out
+    assert (await asked_by("root/admins", "decisions")).out == transcribed(
+        "sue", "operator", "refund, 2 h", "INC-812"
     )
 
 
@@ -406,9 +406,9 @@ async def test_rules_are_read_however_they_were_saved_and_those_that_go_are_name
         monkeypatch.setenv("THAIYYAL_NODE", node.address)
         assert (await command("access", "rules", "plan", str(file))).status == 0
         status, out, err = await command("access", "rules", "put", str(file))
-        assert (status, out, err.endswith("1 rule for the tenant:\n")) == (0, "support\tpermit\t\n", True)
+        assert (status, out, err) == (0, "support\tpermit\t\n", transcribed("1"))
         file.write_text("// nothing")
-        assert (await command("access", "rules", "put", str(file))).err.startswith("taken away: support\n")
+        assert (await command("access", "rules", "put", str(file))).err == transcribed("support")
 
 
 async def test_who_agrees_to_what_was_urgent_sees_what_it_has_changed(

@@ -11,6 +11,7 @@ import pytest
 
 from cli.dev_cluster import Development, _as_typed, make_children
 from cli.processes import log_line, log_tail
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
 BASE = 15000 + os.getpid() % 8000  # tests side by side do not ask for the same ports
@@ -37,7 +38,7 @@ async def test_a_directory_that_says_something_else_is_one_line(
 ) -> None:
     (tmp_path / "dev.json").write_text(content)
     status, _, err = await command("dev", "--data-dir", str(tmp_path))
-    assert (status, "dev.json there is not what `dev` writes" in err) == (5, True)
+    assert (status, err) == (5, transcribed("dev.json"))
 
 
 @pytest.mark.parametrize("kind", [socket.SOCK_STREAM, socket.SOCK_DGRAM])
@@ -75,8 +76,7 @@ async def test_the_end_of_a_node_is_told_with_the_line_that_starts_it_again(
     children[1].process.kill()
     await development._watch(children[1])
     err = capsys.readouterr().err
-    assert "n2 was killed by SIGKILL; 1 of 2 nodes go on." in err
-    assert "thaiyyal-node start --data-dir" in err
+    assert err == transcribed("n2", "SIGKILL", "2", "--data-dir")
     children[0].watching = asyncio.create_task(development._watch(children[0]))
     await development._end_all()
     assert children[0].process.returncode == -15
@@ -85,10 +85,10 @@ async def test_the_end_of_a_node_is_told_with_the_line_that_starts_it_again(
 
 def test_log_lines_are_told_as_people_read_them(tmp_path: Path) -> None:
     line = b'{"time":"T","level":"info","event":"node.ready","msg":"the node is ready","api":"http://h:1"}'
-    assert log_line(line) == "T  info  the node is ready  api=http://h:1"
+    assert log_line(line) == transcribed("T  info", "api=http://h:1")
     assert log_line(b"Traceback") == "Traceback"
     assert log_line(b"\xff[1]") == "\ufffd[1]"
-    assert log_tail(tmp_path / "none") == "(no log)"
+    assert log_tail(tmp_path / "none") == transcribed()
 
 
 async def test_its_nodes_get_the_stores_of_secrets_and_the_private_network(
@@ -110,4 +110,4 @@ async def test_its_nodes_get_the_stores_of_secrets_and_the_private_network(
 
 async def test_somebody_has_to_vote(command: Command) -> None:
     status, _, err = await command("dev", "--nodes", "2", "--workers", "2")
-    assert (status, "has to vote" in err) == (2, True)
+    assert (status, err) == (2, transcribed())

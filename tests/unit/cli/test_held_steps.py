@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from cli.commands import breakpoints
 from cli.debug.orders import CannotDo, LetGo, Named, order_of
 from cli.held_steps import clock_text
+from tests.transcripts import Transcribed, note_command, transcribed
 
 
 @pytest.mark.parametrize(
@@ -31,25 +32,26 @@ def test_the_value_for_a_held_step_is_the_rest_of_the_line(line: str, order: Let
     "line", ["continue --input", "continue --value 1", "skip a --input 1", "skip --help"]
 )
 def test_a_wrong_option_lets_nothing_go(line: str) -> None:
-    with pytest.raises(CannotDo, match="with JSON or @FILE"):
+    with pytest.raises(CannotDo, check=transcribed()):
         order_of(line)
 
 
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["add", "order", "charge", "--when", " "], "--when is empty"),
-        (["add", "order", "charge", "--why", ""], "give a reason"),
-        (["extend", "bp-1", "--for", "1h", "--why", ""], "give a reason"),
+        (["add", "order", "charge", "--when", " "], transcribed("--when")),
+        (["add", "order", "charge", "--why", ""], transcribed()),
+        (["extend", "bp-1", "--for", "1h", "--why", ""], transcribed()),
     ],
 )
-def test_an_empty_condition_or_reason_sets_no_breakpoint(arguments: list[str], said: str) -> None:
+def test_an_empty_condition_or_reason_sets_no_breakpoint(arguments: list[str], said: Transcribed) -> None:
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
         done = CliRunner().invoke(
             breakpoints.command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"]
         )
-    assert (done.exit_code, said in done.output) == (2, True)
+    note_command(["breakpoints"], done.output)
+    assert (done.exit_code, done.output) == (2, said)
 
 
 def test_a_time_of_another_day_has_its_date() -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -30,7 +31,7 @@ async def test_every_problem_has_its_line_and_column(command: Command, tmp_path:
     path.write_text(BROKEN)
     status, out, err = await command("validate", str(path))
     assert status == 1
-    assert f"{path}:4:25: nodes[1].type: there is no step type 'nummber'; did you mean 'number'?" in out
+    assert out == transcribed(path, ":4:25", "nodes[1].type", "nummber", "number")
     assert f"{path}:8:" in out
     assert "nowhere" in out
     assert "2 problems in 1 of 1 files" in err
@@ -50,24 +51,24 @@ async def test_validate_for_programs(command: Command, tmp_path: Path) -> None:
     [
         (
             '{"nodes": [{"id": "a", "type": "number", "data": {"value": "x"}}]}',
-            "failed to unmarshal data for node a",
+            transcribed("failed to unmarshal data for node a"),
         ),
-        ('{"nodes": [{"id": 3}]}', "nodes[0].id: failed to unmarshal node"),
+        ('{"nodes": [{"id": 3}]}', transcribed("nodes[0].id: failed to unmarshal node")),
         (
             '{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],'
             ' "edges": [{"source": "a", "target": "a"}]}',
-            "cycle",
+            transcribed(),
         ),
     ],
 )
 async def test_what_a_start_would_refuse_is_not_valid(
-    command: Command, tmp_path: Path, content: str, words: str
+    command: Command, tmp_path: Path, content: str, words: Transcribed
 ) -> None:
     path = tmp_path / "w.json"
     path.write_text(content)
     status, out, _ = await command("validate", str(path))
     assert status == 1
-    assert words in out
+    assert out == words
 
 
 async def test_the_examples_are_valid(command: Command) -> None:
@@ -98,7 +99,7 @@ async def test_inputs_that_are_missing_are_told_as_they_are_typed(command: Comma
     path.write_text(json.dumps({"language": 2, "inputs": inputs, "nodes": []}))
     status, _, err = await command("run", "--local", str(path))
     assert status == 1
-    assert err.startswith("Error: input 'quantity' is required")
+    assert err == transcribed("quantity")
     assert err.splitlines()[-1] == "Add --input quantity=VALUE --input 'two words'=VALUE"
 
 
@@ -156,7 +157,7 @@ async def test_a_file_of_inputs_gives_way_to_what_is_given_by_itself(
     path.write_text("[1]")
     status, _, err = await command(*order, "-i", f"@{path}")
     assert status == 1
-    assert f"{path}:1:1: inputs are a JSON object, this is an array" in err
+    assert err == transcribed(path, ":1:1")
 
 
 async def test_what_a_workflow_takes_as_a_string_may_look_like_a_number(
@@ -176,4 +177,4 @@ async def test_what_a_workflow_takes_as_a_string_may_look_like_a_number(
 async def test_a_module_that_cannot_be_loaded_is_one_line(command: Command) -> None:
     status, _, err = await command("run", "--local", str(EXAMPLES / "order.json"), "--load", "no.such.module")
     assert status == 2
-    assert "there is no module no.such.module" in err
+    assert err == transcribed("no.such.module")

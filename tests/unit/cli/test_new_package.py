@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from cli.new_package import new_command
+from tests.transcripts import note_command, transcribed
 
 
 def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, monkeypatch):
@@ -31,5 +32,7 @@ def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, mo
 @pytest.mark.parametrize("name", ["../up", "Acme", "1st", "a-", "a" * 61])
 def test_a_name_that_no_module_can_have_is_refused(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert "such as acme" in CliRunner().invoke(new_command, [name]).output
+    output = CliRunner().invoke(new_command, [name]).output
+    note_command(["packages"], output)
+    assert output == transcribed()
     assert not any(tmp_path.iterdir())

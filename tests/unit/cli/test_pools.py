@@ -16,6 +16,7 @@ from cli.pool_scaler import Kind, PoolScaler, price_of
 from cli.pools import Pools, unfit
 from node.coordinator.state.prices import Chooser, NodePrice, Prices
 from node.worker.scaling import Bounds
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 from tests.unit.cli.test_autoscale import worker
 from workflow.resources import GIB
@@ -281,19 +282,21 @@ async def test_a_node_with_steps_that_have_resources_goes_last_and_only_when_it_
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ("--pool spot", "is not NAME=LEAST-MOST"),
-        ("--pool ../x=0-1", "is not NAME=LEAST-MOST"),
-        ("--pool spot=3-2", "not below the least"),
-        ("--pool spot=0-1001", "from 1 to 1000"),
-        ("--pool a=0-1 --pool a=0-2", "given twice"),
-        ("--pool a=0-1 --max 3", "leave out --min, --max and --queue"),
-        ("--pool a=0-1 --pool-labels b:x=y", "for a --pool"),
-        ("--pool a=0-1 --pool-labels a:class=b", "given twice"),
-        ("--pool a=0-1 --pool-resources a:memory=3", "needs a unit"),
-        ("--next-after 1m", "need a --pool"),
+        ("--pool spot", transcribed()),
+        ("--pool ../x=0-1", transcribed()),
+        ("--pool spot=3-2", transcribed()),
+        ("--pool spot=0-1001", transcribed("1000")),
+        ("--pool a=0-1 --pool a=0-2", transcribed()),
+        ("--pool a=0-1 --max 3", transcribed("--min, --max", "--queue")),
+        ("--pool a=0-1 --pool-labels b:x=y", transcribed("--pool")),
+        ("--pool a=0-1 --pool-labels a:class=b", transcribed()),
+        ("--pool a=0-1 --pool-resources a:memory=3", transcribed()),
+        ("--next-after 1m", transcribed("--pool")),
     ],
 )
-async def test_options_that_do_not_fit_are_refused(command: Command, arguments: str, text: str) -> None:
+async def test_options_that_do_not_fit_are_refused(
+    command: Command, arguments: str, text: Transcribed
+) -> None:
     result = await command("autoscale", *arguments.split())
     assert result.status == 2
-    assert text in result.err
+    assert result.err == text

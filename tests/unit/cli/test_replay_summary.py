@@ -20,6 +20,7 @@ from node.replaying.change import Change
 from node.replaying.runners import crew, limits
 from node.replaying.runners.messages import Done, Setup
 from node.replaying.verdicts import Difference, Field, Verdict
+from tests.transcripts import Transcribed, note_command, transcribed
 from workflow import codec
 
 
@@ -52,22 +53,19 @@ def test_the_summary_has_a_line_for_each_outcome_and_step() -> None:
         *[done("same")] * 987,
     )
     assert list(summary_lines(tally, ["order.json"], "namespace")) == [
-        "1,000 executions of order v4 against order.json; nothing was sent",
-        "  987  the same",
+        transcribed("1,000", "order v4", "order.json"),
+        transcribed("987"),
         "    9  another result       first at discount: total 12 → 9.6     e.g. id4",
         "    3  would ask otherwise  charge (write): body.amount 12 → 9.6  e.g. id1",
         "    1  not recorded         over recordings_execution_bytes_max   e.g. id0",
-        "steps ran without a network, in a namespace of their own",
+        transcribed(),
     ]
 
 
 def test_a_signal_that_nobody_reads_is_the_reason_of_its_line() -> None:
     unread = Difference(kind="signal_unread", execution="e", workflow_id="order", step="paid")
     tally = tally_of(done("asks_otherwise", differs("other_result", "discount"), unread))
-    assert (
-        list(summary_lines(tally, [], None))[1]
-        == "  1  would ask otherwise  paid: nobody waits for its signal"
-    )
+    assert list(summary_lines(tally, [], None))[1] == transcribed("1", "paid")
 
 
 def test_json_cannot_steer_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
@@ -123,22 +121,23 @@ def test_an_answer_is_for_every_round_unless_it_names_one() -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ([], "name executions"),
-        (["0001", "--last", "5"], "--last chooses executions"),
-        (["0001", "--workflow", "order"], "--workflow chooses executions"),
-        (["order.json"], "a workflow is given by --with order.json"),
-        (["--tag", "blue"], "is not NAME=VALUE"),
-        (["--last", "1", "--answer", "risk"], "is not NAME=VALUE"),
-        (["tests/*.tnx"], "tests/*.tnx: there is no such file"),
+        ([], transcribed()),
+        (["0001", "--last", "5"], transcribed("--last")),
+        (["0001", "--workflow", "order"], transcribed("--workflow")),
+        (["order.json"], transcribed("--with order.json")),
+        (["--tag", "blue"], transcribed()),
+        (["--last", "1", "--answer", "risk"], transcribed()),
+        (["tests/*.tnx"], transcribed("tests/*.tnx")),
     ],
 )
-def test_options_that_make_no_sense_are_refused(arguments: list[str], said: str) -> None:
+def test_options_that_make_no_sense_are_refused(arguments: list[str], said: Transcribed) -> None:
     command = load("replay")
     assert command is not None
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
         result = CliRunner().invoke(command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"])
-    assert (result.exit_code, said in result.output) == (2, True), result.output
+    note_command(["replay"], result.output)
+    assert (result.exit_code, result.output) == (2, said), result.output
 
 
 class _Runner:

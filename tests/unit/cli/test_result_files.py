@@ -9,6 +9,7 @@ import pytest
 
 from cli import exits
 from cli.result_files import save_files
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal import File
 
@@ -34,11 +35,11 @@ def test_files_are_written_under_their_own_names_and_no_other_is_lost(tmp_path: 
     found = {path.name: path.read_bytes() for path in (tmp_path / "new").iterdir()}
     assert found == {"bill 7.pdf": b"%PDF", "pictures-0.png": b"1", "pictures-1.bin": b"2"}
     assert [path.name for path in tmp_path.iterdir()] == ["new"]
-    with pytest.raises(exits.Stop, match="is there already"):
+    with pytest.raises(exits.Stop, check=transcribed()):
         save_files(result, f"{tmp_path}/new")
-    with pytest.raises(exits.Stop, match="has 3 files: give a directory"):
+    with pytest.raises(exits.Stop, check=transcribed("3")):
         save_files(result, f"{tmp_path}/one.pdf")
-    with pytest.raises(exits.Stop, match="has no files"):
+    with pytest.raises(exits.Stop, check=transcribed()):
         save_files({"n": 5}, f"{tmp_path}/one.pdf")
     save_files(result["bill"], f"{tmp_path}/one.pdf")
     save_files(result["bill"], f"{tmp_path}/one.pdf")
@@ -49,7 +50,7 @@ def test_files_of_one_name_are_all_written(tmp_path: Path) -> None:
     save_files({"pages": [File(b"1", None, "p.png"), File(b"2", None, "p.png")]}, f"{tmp_path}/new/")
     found = {path.name: path.read_bytes() for path in (tmp_path / "new").iterdir()}
     assert found == {"p.png": b"1", "pages-1-p.png": b"2"}
-    with pytest.raises(exits.Stop, match="no directory, and cannot be one"):
+    with pytest.raises(exits.Stop, check=transcribed()):
         save_files([File(b"1")], f"{tmp_path}/new/p.png/")
 
 
@@ -67,8 +68,8 @@ async def test_a_file_goes_through_a_local_run(command: Command, tmp_path: Path)
     status, _, err = await command("run", str(workflow), "--local")
     assert (status, "Add --file logo=PATH" in err) == (1, True)
     status, _, err = await command(*run, "-i", "logo=5")
-    assert (status, "by --input and by --file" in err) == (2, True)
+    assert (status, err) == (2, transcribed("--input", "--file"))
     status, _, err = await command("run", str(workflow), "--local", "--file", f"logo={tmp_path}/none.png")
     assert (status, "No such file" in err) == (2, True)
     status, _, err = await command("run", str(workflow), "--local", "--file", "logo")
-    assert (status, "is not NAME=PATH" in err) == (2, True)
+    assert (status, err) == (2, transcribed())

@@ -16,6 +16,7 @@ from cli import hints
 from cli.main import commands
 from cli.single_file import owners, packages, startup, versions
 from node.worker.running_as import RunnerUser, closed_to
+from tests.transcripts import note_command, transcribed
 
 OWN = "lib/thaiyyal-node"
 
@@ -73,24 +74,21 @@ def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Pat
     assert digits(folder / "versions") == "134", "the same again is no update"
 
 
-@pytest.mark.parametrize(
-    ("fault", "said"), [("has a bin", "is not empty"), ("is open", "other users can write")]
-)
-def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fault, said) -> None:
+@pytest.mark.parametrize("fault", ["has a bin", "is open"])
+def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fault) -> None:
     monkeypatch.setattr("cli.commands.install.single_file", lambda: version(tmp_path, "1"))
     folder = tmp_path / "above" / "to"
     (folder / "bin" if fault == "has a bin" else folder).mkdir(parents=True)
     folder.parent.chmod(0o757 if fault == "is open" else 0o755)
     done = CliRunner().invoke(commands, ["install", str(folder)])
-    assert (done.exit_code, said in done.output, (folder / "versions").exists()) == (2, True, False)
+    note_command(["install"], done.output)
+    assert (done.exit_code, done.output, (folder / "versions").exists()) == (2, transcribed(), False)
 
 
 def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path: Path) -> None:
     tmp_path.chmod(0o1777)
     assert owners.why_not_own(tmp_path / "file") == ""
-    assert (
-        owners.why_not_own(tmp_path / "file", may_be_in_tmp=False) == f"other users can write to {tmp_path}"
-    )
+    assert owners.why_not_own(tmp_path / "file", may_be_in_tmp=False) == transcribed(tmp_path)
     assert owners.why_not_own(Path("/usr/bin/env"), may_be_in_tmp=False) == ""
     packages.prepare(tmp_path / "own", tmp_path / "gone", command=None)
     done = subprocess.run([tmp_path / "own/bin/python"], capture_output=True, text=True)

@@ -14,6 +14,7 @@ from cli.dev_cluster import Development, make_children, place_children
 from node.process.settings import NodeSettings
 from node.site_file import SITE_FILE, remember_site
 from node.sites import NOWHERE, Site
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli import test_cluster_commands
 from tests.unit.cli.conftest import Command
 from tests.unit.cli.test_autoscale import worker
@@ -78,32 +79,32 @@ async def test_what_a_first_start_that_failed_has_left_binds_nobody(command: Com
 @pytest.mark.parametrize(
     ("before", "options", "told"),
     [
-        (None, ("--region", "EU West"), "such as eu-west"),
-        (None, ("--home", "eu"), "--home goes with --region"),
-        (None, ("--role", "witness", *JOIN), "needs --region"),
-        (None, ("--role", "witness", "--region", "ap"), "founds no cluster"),
-        (None, (*WITNESS, "--slots", "2", "--queues", "a"), "runs no steps: leave out --slots, --queues"),
+        (None, ("--region", "EU West"), transcribed()),
+        (None, ("--home", "eu"), transcribed("--home", "--region")),
+        (None, ("--role", "witness", *JOIN), transcribed("--region")),
+        (None, ("--role", "witness", "--region", "ap"), transcribed()),
+        (None, (*WITNESS, "--slots", "2", "--queues", "a"), transcribed("--slots, --queues")),
         (
             None,
             ("--region", "r" * 32, "--queues", ",".join(c * 60 for c in "abcdefg")),
-            "with --region and --home",
+            transcribed("--region", "--home"),
         ),
-        (Site("eu"), ("--region", "us"), "stands in eu, and is started in us"),
-        (Site("ap"), WITNESS, "Start it without --role witness"),
-        (NOWHERE, WITNESS, "Start it without --role witness"),
-        (Site("ap", True), ("--role", "voter"), "Start it with --role witness"),
-        (Site("ap", True), ("--load", "mine"), "runs no steps: leave out --load"),
+        (Site("eu"), ("--region", "us"), transcribed("eu", "us")),
+        (Site("ap"), WITNESS, transcribed("--role")),
+        (NOWHERE, WITNESS, transcribed("--role")),
+        (Site("ap", True), ("--role", "voter"), transcribed("--role")),
+        (Site("ap", True), ("--load", "mine"), transcribed("--load")),
     ],
 )
 async def test_what_cannot_be_is_refused_before_anything_changes(
-    command: Command, before: Site | None, options: tuple[str, ...], told: str
+    command: Command, before: Site | None, options: tuple[str, ...], told: Transcribed
 ) -> None:
     if before is not None:
         has_been(before)
     files = all_files()
     status, _, err = await command("start", *options)
     assert (status, all_files()) == (2, files)
-    assert told in " ".join(err.split())
+    assert err == told
 
 
 def all_files() -> dict[Path, bytes]:
@@ -114,7 +115,7 @@ async def test_a_setting_that_a_witness_refuses_is_named_with_its_place(
     command: Command, monkeypatch
 ) -> None:
     monkeypatch.setenv("THAIYYAL_SLOTS", "2")
-    assert "--slots (in the environment)" in (await command("start", *WITNESS)).err
+    assert (await command("start", *WITNESS)).err == transcribed("--slots")
 
 
 @pytest.mark.parametrize("content", [b"", b"[]", b'{"region": 5}', b'{"region": "EU"}', b"\xff", b"[" * 5000])
@@ -124,7 +125,7 @@ async def test_a_damaged_file_of_the_site_is_told_with_what_it_should_have(
     has_been(Site("eu"))
     (DATA / SITE_FILE).write_bytes(content)
     status, _, err = await command("start")
-    assert (status, "site.json is damaged" in err) == (6, True)
+    assert (status, err) == (6, transcribed("site.json"))
 
 
 def test_the_line_of_a_token_has_the_role_and_a_region_where_the_cluster_has_any() -> None:
@@ -140,7 +141,7 @@ async def test_a_witness_asks_its_pki_for_the_certificate_of_a_voter(command: Co
     from cryptography import x509
 
     status, _, err = await command("cert", "request", "--role", "witness")
-    assert (status, "--role witness" in err, "--region REGION" in err) == (0, True, True)
+    assert (status, err, "--region REGION" in err) == (0, transcribed("--role"), True)
     request = x509.load_pem_x509_csr(Path("node.csr").read_bytes())
     assert "voter" in str(request.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
 
@@ -172,7 +173,7 @@ def test_dev_deals_its_nodes_out_to_regions_and_finds_them_there_the_next_time(t
 def test_autoscale_starts_and_counts_the_workers_of_its_region(tmp_path: Path) -> None:
     members = [replace(worker(id), region=region) for id, region in (("a", "eu"), ("b", "us"), ("c", "us"))]
     assert (_only_region([worker("a")]), _only_region(members[1:])) == ("", "us")
-    with pytest.raises(click.UsageError, match=r"\(eu, us\): say with --region"):
+    with pytest.raises(click.UsageError, check=transcribed("(eu, us)", "--region")):
         _only_region(members)
     assert _Where("true", None, None, (), "us").fleet(members).count == 2
     assert _Where("true", None, None, (), "").fleet(members).count == 3

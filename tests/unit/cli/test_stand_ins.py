@@ -14,6 +14,7 @@ import pytest
 from cli.main import main
 from cli.output import out_console, plain_table
 from cli.stand_ins import use_stand_ins
+from tests.transcripts import transcribed
 
 THAI = "สวัสดี"
 WORKFLOW = {"nodes": [{"id": "→a", "type": "text_input", "data": {"text": f"{THAI} ü"}}]}
@@ -88,7 +89,7 @@ def test_a_full_disk_behind_the_output_is_one_line(
         with pytest.raises(SystemExit) as ended:
             main(arguments)
         assert ended.value.code == 1
-    assert capsys.readouterr().err == "Error: the output cannot be written: No space left on device\n"
+    assert capsys.readouterr().err == transcribed("device")
 
 
 def test_a_command_that_was_started_with_its_output_closed_works(monkeypatch: pytest.MonkeyPatch) -> None:

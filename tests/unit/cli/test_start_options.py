@@ -18,6 +18,7 @@ from cli.options import duration_s
 from cli.start_options import start_settings
 from node.identity.join_tokens import JoinToken
 from node.process.settings import NodeSettings
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 
 TOKEN = JoinToken(ca_fingerprint=b"f" * 32, secret=b"s" * 20).text
@@ -180,45 +181,45 @@ def long_labels(count: int) -> str:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--cluster", "0.0.0.0:7411"], "say with --advertise HOST"),
-        (["--cluster", "[::]:7411"], "say with --advertise HOST"),
-        (["--cluster", "::1:7411"], "stands in brackets"),
-        (["--cluster", "nope"], "is not HOST:PORT"),
-        (["--cluster", "h:99999"], "at most 65535"),
-        (["--advertise", "0.0.0.0"], "nothing that another node can dial"),
-        (["--advertise", "hostA:7411"], "the port is that of --cluster"),
-        (["--join", "127.0.0.1:0"], "port 0 is nobody's"),
-        (["--join", "127.0.0.1"], "`thaiyyal-node token create`"),
-        (["--join", "127.0.0.1", "--token", "tnj1-abc"], "this is no join token"),
-        (["--token", TOKEN], "goes with --join"),
-        (["--role", "worker"], "--role worker needs --join"),
-        (["--role", "boss"], "'boss' is not one of"),
-        (["--queues", "a,,b"], "no name of a queue"),
-        (["--queues", "x" * 65], "no name of a queue"),
-        (["--labels", "zone"], "'zone' is not NAME=VALUE"),
-        (["--labels", "zone=a,zone=b"], "'zone' is given twice"),
-        (["--labels", "zone=" + "b" * 65], "longer than 64"),
-        (["--labels", long_labels(12)], "at most 512 are spread"),
-        (["--voters", "4"], "'4' is not one of"),
-        (["--replace-after", "soon"], "is not a time"),
-        (["--limit", "tasks_queued_max=0"], "must be a whole number of at least 1"),
-        (["--limit", "tasks=5"], "'tasks' is not a limit; there are executions_live_max"),
-        (["--limit", "tasks_queued_max"], "is not NAME=VALUE"),
-        (["--replace-after", "1s"], "too short"),
-        (["--insecure", "--cluster", "192.0.2.1:7411"], "--insecure is for loopback only, and --cluster"),
-        (["--insecure", "--advertise", "192.0.2.1"], "--insecure is for loopback only"),
+        (["--cluster", "0.0.0.0:7411"], transcribed("--advertise")),
+        (["--cluster", "[::]:7411"], transcribed("--advertise")),
+        (["--cluster", "::1:7411"], transcribed()),
+        (["--cluster", "nope"], transcribed()),
+        (["--cluster", "h:99999"], transcribed()),
+        (["--advertise", "0.0.0.0"], transcribed()),
+        (["--advertise", "hostA:7411"], transcribed("--cluster")),
+        (["--join", "127.0.0.1:0"], transcribed()),
+        (["--join", "127.0.0.1"], transcribed()),
+        (["--join", "127.0.0.1", "--token", "tnj1-abc"], transcribed()),
+        (["--token", TOKEN], transcribed("--join")),
+        (["--role", "worker"], transcribed("--role", "--join")),
+        (["--role", "boss"], transcribed("boss")),
+        (["--queues", "a,,b"], transcribed()),
+        (["--queues", "x" * 65], transcribed()),
+        (["--labels", "zone"], transcribed("zone")),
+        (["--labels", "zone=a,zone=b"], transcribed("zone")),
+        (["--labels", "zone=" + "b" * 65], transcribed("64")),
+        (["--labels", long_labels(12)], transcribed("512")),
+        (["--voters", "4"], transcribed("'4'")),
+        (["--replace-after", "soon"], transcribed()),
+        (["--limit", "tasks_queued_max=0"], transcribed("1")),
+        (["--limit", "tasks=5"], transcribed("tasks")),
+        (["--limit", "tasks_queued_max"], transcribed()),
+        (["--replace-after", "1s"], transcribed()),
+        (["--insecure", "--cluster", "192.0.2.1:7411"], transcribed("--insecure", "--cluster")),
+        (["--insecure", "--advertise", "192.0.2.1"], transcribed("--insecure")),
         (
             ["--insecure", "--cluster", "127.0.0.1:7412", "--join", "192.0.2.1:7411"],
-            "--insecure is for loopback only, and --join",
+            transcribed("--insecure", "--join"),
         ),
     ],
 )
 async def test_what_cannot_work_is_refused_early_with_what_to_do(
-    command: Command, started: list[NodeSettings], arguments: list[str], words: str
+    command: Command, started: list[NodeSettings], arguments: list[str], words: Transcribed
 ) -> None:
     status, out, err = await command("start", *arguments)
     assert (status, out) == (2, "")
-    assert words in " ".join(err.split())
+    assert err == words
     assert TOKEN not in err
     assert started == []
 

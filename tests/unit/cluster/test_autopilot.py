@@ -25,6 +25,7 @@ from node.cluster.autopilot import (
     removal_is_safe,
     working_voters,
 )
+from tests.transcripts import transcribed
 
 SETTINGS = AutopilotSettings()
 COMMIT = 50_000
@@ -71,14 +72,14 @@ class Story:
 def test_a_single_node_waits_for_two_more() -> None:
     decision = Story().look(voter("n1"))
     assert decision.action is None
-    assert "2 more nodes" in decision.next
+    assert decision.next == transcribed("2")
 
 
 def test_a_second_node_learns_and_never_votes_alone() -> None:
     story = Story()
     assert story.look(voter("n1"), standby("n2", address="h2:1")).action == Learn("n2", "h2:1")
     assert story.stay(1000, voter("n1"), learner("n2")) == []
-    assert "ready and waits for another" in story.look(voter("n1"), learner("n2")).next
+    assert story.look(voter("n1"), learner("n2")).next == transcribed()
 
 
 def test_two_learners_vote_one_after_the_other_once_both_are_stable() -> None:
@@ -98,18 +99,18 @@ def test_where_one_loss_is_survived_a_learner_is_looked_at_for_longer() -> None:
 
 
 @pytest.mark.parametrize(
-    ("flaw", "words"),
+    "flaw",
     [
-        ({"match": COMMIT - 1001}, "catches up"),
-        ({"match": 0}, "catches up"),
-        ({"history_complete": False}, "copies the history"),
-        ({"alive": False}, "is away"),
+        {"match": COMMIT - 1001},
+        {"match": 0},
+        {"history_complete": False},
+        {"alive": False},
     ],
 )
-def test_a_learner_with_a_flaw_holds_back_both(flaw: dict[str, object], words: str) -> None:
+def test_a_learner_with_a_flaw_holds_back_both(flaw: dict[str, object]) -> None:
     story = Story()
     assert story.stay(25, voter("n1"), learner("n2"), learner("n3", **flaw)) == []
-    assert words in story.look(voter("n1"), learner("n2"), learner("n3", **flaw)).next
+    assert story.look(voter("n1"), learner("n2"), learner("n3", **flaw)).next == transcribed()
 
 
 def test_a_thousand_entries_behind_is_near_enough() -> None:
@@ -171,8 +172,8 @@ def test_a_dead_voter_without_an_heir_keeps_its_vote() -> None:
     story = Story()
     seats = (voter("n1"), voter("n2"), voter("n3", alive=False))
     assert story.stay(1000, *seats) == []
-    assert "n3 is lost" in story.look(*seats).next
-    assert "one more node" in story.look(*seats).next
+    assert story.look(*seats).next == transcribed("n3")
+    assert story.look(*seats).next == transcribed()
 
 
 def test_of_two_lost_among_five_both_go_so_that_one_more_loss_is_survived() -> None:
@@ -245,7 +246,7 @@ def test_a_draining_voter_is_kept_while_the_others_are_no_majority() -> None:
     story = Story()
     seats = (voter("n1"), voter("n2", alive=False), voter("n3", draining=True))
     assert story.stay(100, *seats) == []
-    assert "n3 drains and keeps its vote" in story.look(*seats).next
+    assert story.look(*seats).next == transcribed("n3")
 
 
 def test_a_draining_leader_hands_over_first_to_who_is_furthest() -> None:
@@ -360,7 +361,7 @@ def test_who_is_gone_is_forgotten() -> None:
 
 @pytest.mark.parametrize("voters", [0, 2, 4, 9])
 def test_even_numbers_of_voters_are_refused(voters: int) -> None:
-    with pytest.raises(ValueError, match="1, 3, 5 or 7"):
+    with pytest.raises(ValueError, check=transcribed()):
         AutopilotSettings(voters=voters)
 
 

@@ -16,6 +16,7 @@ from node.cluster.facts import FactsBook, NodeFacts
 from node.cluster.leader_watch import LeaderWatch
 from node.errors import Conflict, NotFound, NotLeader, OutcomeUnknown, RequestInvalid, Unavailable
 from tests.cluster_rig import MemoryCalls, Rig, View, member
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 # ---- who is meant
@@ -38,15 +39,15 @@ def test_a_node_is_named_by_id_address_host_or_a_beginning_of_the_id() -> None:
 
 async def test_the_only_node_neither_drains_nor_leaves_nor_goes(rig: Rig) -> None:
     node = await rig.found("n1")
-    with pytest.raises(Conflict, match="only node of the cluster"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.drain("n1", on=True)
-    with pytest.raises(Conflict, match="only node of the cluster"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.leave()
-    with pytest.raises(Conflict, match="not drained"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.remove("n1", force=False)
-    with pytest.raises(Conflict, match="only voter"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.remove("n1", force=True)
-    with pytest.raises(Conflict, match="no other voter"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.transfer_leadership(None)
     assert await node.control.transfer_leadership("n1") == "n1"
     assert await node.control.steering.step_down(0.5) is False
@@ -57,14 +58,14 @@ async def test_the_last_voter_does_not_drain_though_others_run_tasks(rig: Rig) -
     node = await rig.found("n1")
     await rig.join("w1", role="worker")
     for ask in (lambda: node.control.drain("n1", on=True), node.control.leave):
-        with pytest.raises(Conflict, match="no other node lives that may vote"):
+        with pytest.raises(Conflict, check=transcribed()):
             await ask()  # type: ignore[operator]
 
 
 async def test_the_last_node_with_slots_does_not_drain(rig: Rig) -> None:
     node = await rig.found("n1")
     await rig.join("n2", slots=0)
-    with pytest.raises(Conflict, match="only node that runs tasks"):
+    with pytest.raises(Conflict, check=transcribed()):
         await node.control.drain("n1", on=True)
 
 
@@ -88,7 +89,7 @@ async def test_a_view_shows_members_votes_and_what_is_next(rig: Rig) -> None:
     assert (found["n1"].vote, found["n1"].status) == ("leader", "up")
     assert (found["w1"].vote, found["w1"].running, found["w1"].slots) == ("none", 3, 4)
     assert found["w1"].status == "deaf"
-    assert "gets no work" in found["w1"].detail
+    assert found["w1"].detail == transcribed()
 
 
 async def test_a_worker_is_drained_when_nothing_runs_there(rig: Rig) -> None:
@@ -105,7 +106,7 @@ async def test_a_worker_is_drained_when_nothing_runs_there(rig: Rig) -> None:
 async def test_a_living_member_is_removed_by_force_or_when_drained(rig: Rig) -> None:
     node = await rig.found("n1")
     await rig.join("w1", role="worker")
-    with pytest.raises(Conflict, match="drain w1 --wait"):
+    with pytest.raises(Conflict, check=transcribed("w1 --wait")):
         await node.control.remove("w1", force=False)
     await node.control.drain("w1", on=True)
     await node.control.remove("w1", force=False)
@@ -122,7 +123,7 @@ async def test_a_worker_removes_nobody_but_itself(rig: Rig) -> None:
     worker = MemoryCalls(rig.links, "w1")
     for other in ("n1", "w2"):
         question = msgspec.msgpack.encode({"node": other, "force": True, "revoke": True})
-        with pytest.raises(RequestInvalid, match="w1 is a worker, and may remove no other node"):
+        with pytest.raises(RequestInvalid, check=transcribed("w1")):
             await worker.call("n1", "admin.remove", question, timeout_s=1.0)
     question = msgspec.msgpack.encode({"node": "w1", "force": True})
     await worker.call("n1", "admin.remove", question, timeout_s=1.0)
@@ -138,7 +139,7 @@ async def test_tokens_are_made_shown_without_their_text_and_revoked(rig: Rig) ->
     assert (shown.id, shown.text, shown.note, shown.uses_left) == (made.id, None, "for the lab", 2)
     await node.control.revoke_token(made.id)
     assert await node.control.tokens() == []
-    with pytest.raises(NotFound, match="no join token"):
+    with pytest.raises(NotFound, check=transcribed()):
         await node.control.revoke_token(made.id)
 
 
@@ -163,10 +164,10 @@ async def test_leadership_is_not_given_to_who_cannot_lead(three: Rig) -> None:
     leader = await three.leader()
     follower = next(name for name in three.nodes if name != leader.name)
     await three.join("n4")
-    with pytest.raises(Conflict, match="has no vote"):
+    with pytest.raises(Conflict, check=transcribed()):
         await leader.control.transfer_leadership("n4")
     await leader.coordinator.drain_member(follower)
-    with pytest.raises(Conflict, match="drains"):
+    with pytest.raises(Conflict, check=transcribed()):
         await leader.control.transfer_leadership(follower)
 
 
@@ -174,9 +175,9 @@ async def test_a_removal_that_would_stop_the_cluster_is_refused_and_says_why(thr
     leader = await three.leader()
     alive, dead = [name for name in three.nodes if name != leader.name]
     await three.nodes[dead].stop()
-    with pytest.raises(Conflict, match="not drained"):
+    with pytest.raises(Conflict, check=transcribed()):
         await leader.control.remove(alive, force=False)
-    with pytest.raises(Conflict, match="only 1 of 2 voters would work, and 2 are needed"):
+    with pytest.raises(Conflict, check=transcribed("2")):
         await leader.control.remove(alive, force=True)
     await leader.control.remove(dead, force=False)
     assert dead not in three.voters()
@@ -350,5 +351,5 @@ async def test_patience_ends_with_the_last_error() -> None:
     calls = Scripted(*[NotLeader("still not")] * 1000)
     with pytest.raises(NotLeader, match="still not"):
         await asker(calls).ask("m", b"", patience_s=0.5, repeatable=True)
-    with pytest.raises(Unavailable, match="no leader"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await asker(Scripted(), leader=None).ask("m", b"", patience_s=0.05, repeatable=True)

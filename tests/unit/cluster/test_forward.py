@@ -47,6 +47,7 @@ from node.features.queues.questions import ForceBreaker, ListBreakers, ListQueue
 from node.features.steering.questions import Cancel, ExplainExecution, Operate
 from raft import errors as log_errors
 from tests.forward_rig import Begun, WireCalls, Wires
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, raise_level
 from tests.waiting import until
@@ -525,7 +526,7 @@ async def test_a_signal_that_may_have_ended_its_execution_is_of_unknown_outcome(
     rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     await until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
-    with pytest.raises(OutcomeUnknown, match="may have taken"):
+    with pytest.raises(OutcomeUnknown, check=transcribed()):
         await twice_after_end(rig, asking.id)
 
 
@@ -535,7 +536,7 @@ async def test_a_signal_that_has_ended_its_execution_is_known_by_its_history(rig
     await raise_level(rig.leader.coordinator, 2)
     view = await twice_after_end(rig, asking.id)
     assert (view.status, view.signal) == ("completed", SignalView(True, []))
-    with pytest.raises(Conflict, match="takes no more signals"):
+    with pytest.raises(Conflict, check=transcribed()):
         await twice(rig, lambda: rig.engine.ask(Signal(asking.id, "go", b"\xc0")))
 
 
@@ -575,7 +576,7 @@ async def test_a_repeated_operation_is_carried_out_once(rig: Rig) -> None:
         await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Pause("ann", "why"))))
     ).status == "paused"
     assert (await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Resume())))).status != "paused"
-    with pytest.raises(Conflict, match="not paused"):
+    with pytest.raises(Conflict, check=transcribed()):
         await rig.engine.ask(Operate(asking.id, Resume()))
     assert (await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Terminate())))).status == "terminated"
     types = [event.type for event in await rig.engine.ask(GetHistory(asking.id))]
@@ -590,14 +591,14 @@ async def test_a_repeated_pause_of_a_queue_and_its_end_are_done(rig: Rig) -> Non
     [queue] = await twice(rig, lambda: rig.engine.ask(PauseQueue("q", by="ann")))
     assert (queue.name, queue.paused_by) == ("q", "ann")
     assert await twice(rig, lambda: rig.engine.ask(PauseQueue("q", False))) == []
-    with pytest.raises(Conflict, match="queue q is not paused"):
+    with pytest.raises(Conflict, check=transcribed("q")):
         await rig.engine.ask(PauseQueue("q", False))
     assert await rig.engine.ask(ListQueues()) == []
 
 
 async def test_breakers_are_asked_for_at_the_leader(rig: Rig) -> None:
     assert await rig.engine.ask(ListBreakers()) == []
-    with pytest.raises(NotFound, match="no breaker 00"):
+    with pytest.raises(NotFound, check=transcribed("00")):
         await twice(rig, lambda: rig.engine.ask(ForceBreaker("00", "open")))
 
 

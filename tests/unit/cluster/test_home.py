@@ -8,6 +8,7 @@ from collections.abc import Callable
 from node.cluster.arrivals import Arrivals
 from node.cluster.home import HOUR_S, Work, first_home, named_home
 from node.sites import Site
+from tests.transcripts import transcribed
 
 ABLE = frozenset({"eu", "us"})
 
@@ -47,17 +48,15 @@ def test_a_quiet_weekend_does_not_move_home_to_the_slots() -> None:
 def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -> None:
     named = named_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], able=ABLE, chosen="eu")
     assert named.region == "us"
-    assert named.warnings == [
-        "the nodes disagree about --home: eu (1) and us (2), and us counts. Give all of them the same"
-    ]
+    assert named.warnings == [transcribed("--home", "eu (1)", "us (2)", "us")]
     assert named_home([Site("eu", home="eu"), Site("us", home="us")], able=ABLE, chosen="us").region == "us"
 
 
 def test_a_home_in_which_nobody_could_lead_is_passed_over_with_a_warning() -> None:
     region, (warning,) = named_home([Site("eu", home="ue")], able=ABLE, chosen="")
-    assert (region, "no node stands there" in warning) == ("", True)
+    assert (region, warning) == ("", transcribed())
     region, (warning,) = named_home([Site("eu", home="ap"), Site("ap", True)], able=ABLE, chosen="")
-    assert (region, "where no node may lead" in warning) == ("", True)
+    assert (region, warning) == ("", transcribed())
 
 
 async def test_starts_count_where_they_arrive_and_not_those_that_the_leader_makes_itself() -> None:

@@ -21,6 +21,7 @@ from node.features.kv.questions import GetKv
 from node.features.queues.questions import GetDemand, ListQueues
 from node.values.fields import Plain, mapper_of
 from tests.forward_rig import Wires
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import running
 
 
@@ -62,7 +63,7 @@ def test_two_questions_that_cannot_be_told_apart_are_refused_by_name(pair: Any) 
 
 
 def test_bytes_that_do_not_say_what_they_are_are_refused_by_name() -> None:
-    with pytest.raises(TypeError, match=r"Unsaid\.note .* neither Value"):
+    with pytest.raises(TypeError, check=transcribed("Unsaid.note")):
         mapper_of(answer_of(GetUnsaid))
 
 
@@ -79,7 +80,7 @@ def test_a_method_that_nobody_may_ask_is_refused() -> None:
     class GetLost(Question[None], frozen=True):
         method = "lost"
 
-    with pytest.raises(ValueError, match="GetLost is asked by lost"):
+    with pytest.raises(ValueError, check=transcribed("GetLost")):
         by_method([GetLost])
 
 
@@ -87,7 +88,7 @@ def test_a_question_without_a_method_is_refused_by_name() -> None:
     class GetNowhere(Question[None], frozen=True):
         pass
 
-    with pytest.raises(TypeError, match="GetNowhere has no `method`"):
+    with pytest.raises(TypeError, check=transcribed("GetNowhere")):
         by_method([GetNowhere])
 
 
@@ -99,7 +100,7 @@ async def test_a_question_is_for_voters_unless_it_says_otherwise(tmp_path: Path)
         ask = ClusterEngine(node_id="o", local=None, calls=wires.node("o"), watch=watch).ask
         assert await ask(PutNote("four")) == 4
         wires.roles["o"] = "worker"
-        with pytest.raises(RequestInvalid, match="does not answer PutNote to a worker"):
+        with pytest.raises(RequestInvalid, check=transcribed("PutNote", "worker")):
             await ask(PutNote("four"))
 
 

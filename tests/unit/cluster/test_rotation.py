@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from node.cluster.rotation import Seen, Standing, explain, name_of, next_step, without_authority
 from node.coordinator.state.trust import Ring, Trust
+from tests.transcripts import transcribed
 
 OLD, NEW = b"old CA", b"new CA"
 K1, K2 = name_of(b"k1"), name_of(b"k2")
@@ -37,7 +38,7 @@ def test_a_ca_is_replaced_in_three_steps_and_each_waits_for_everybody() -> None:
     both = [seen("a", follows(signs, issuer=NEW)), seen("b", follows(signs, issuer=OLD))]
     assert next_step(signs, both, patience_over=False) is None
     assert without_authority(signs, both) == ["b"]
-    assert "b lacks a certificate of the new CA" in explain(signs, both)
+    assert explain(signs, both) == transcribed("b")
     done = next_step(signs, [seen(id, follows(signs, issuer=NEW)) for id in "ab"], patience_over=False)
     assert done is not None
     assert done.authority == Ring(NEW)
@@ -47,7 +48,7 @@ def test_a_member_that_is_away_holds_the_new_ca_up_until_the_operator_is_in_a_hu
     trust = replace(STEADY, authority=STEADY.authority.begin(NEW))
     members = [seen("a", follows(trust)), seen("b", follows(trust)), seen("w", None, up=False, votes=False)]
     assert next_step(trust, members, patience_over=True) is None
-    assert "w (away) lacks the new CA: start or remove" in explain(trust, members)
+    assert explain(trust, members) == transcribed("w")
     assert "--finish" in explain(trust, members)
     hurried = replace(trust, hurry=True)
     step = next_step(hurried, members, patience_over=False)

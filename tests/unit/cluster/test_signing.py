@@ -18,6 +18,7 @@ from node.identity import keeper
 from node.identity.authority import Authority, make_key_and_csr
 from node.identity.identity import Identity, found_cluster, load_ca_key, store_ca_key, store_identity
 from node.identity.keeper import IdentityKeeper
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 Handler = Callable[[str, bytes], Awaitable[bytes]]
@@ -102,5 +103,5 @@ async def test_who_has_no_vote_is_not_given_the_key(tmp_path: Path) -> None:
     nodes: dict[str, dict[str, Handler]] = {}
     founder, _ = founder_and_voter(tmp_path)
     make(founder, tmp_path / "aaaa", nodes)
-    with pytest.raises(RequestInvalid, match="no vote"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         await Wire("cccc", nodes).call("aaaa", signing.CA_KEY, b"", timeout_s=None)

@@ -11,6 +11,7 @@ import pytest
 from node.errors import Conflict
 from node.sites import Site
 from tests.cluster_rig import AUTOPILOT, Rig
+from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S, until
 
 SITES = {
@@ -37,14 +38,14 @@ async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_lea
         async with asyncio.timeout(DEADLINE_S):
             while not (outlook := await asked.regions()) or not outlook.survives:
                 await asyncio.sleep(0.01)
-        assert (outlook.home, outlook.home_reason, outlook.missing) == ("eu", "named by --home", [])
+        assert (outlook.home, outlook.home_reason, outlook.missing) == ("eu", transcribed("--home"), [])
         assert (await asked.view()).voters_wanted == 5
 
-        with pytest.raises(Conflict, match="ap1 is a witness"):
+        with pytest.raises(Conflict, check=transcribed("ap1")):
             await asked.transfer_leadership("ap1")
-        with pytest.raises(Conflict, match="without us1 the cluster does not survive the loss of eu"):
+        with pytest.raises(Conflict, check=transcribed("us1", "eu")):
             await asked.remove("us1", force=False)
-        assert "--region ap --role witness" in (await asked.drain("us1", on=True)).detail
+        assert (await asked.drain("us1", on=True)).detail == transcribed("--region ap --role")
 
         leader, witness = await rig.leader(), rig.nodes["ap1"].raft
         assert "ap1" not in leader.control._lens.heirs(leader.control.steering.look_again())

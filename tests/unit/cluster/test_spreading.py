@@ -7,6 +7,7 @@ import pytest
 from node.cluster import leading, shortfall
 from node.cluster.autopilot import Action, Learn, Promote
 from tests.regions_world import TWO_TWO_ONE, World
+from tests.transcripts import Transcribed, transcribed
 
 
 def grown(nodes: str, *, voters: int = 3, home: str = "a") -> World:
@@ -76,7 +77,7 @@ def test_one_in_each_region_become_five_only_when_both_newcomers_are_ready() -> 
     world = World(["a1", "b1", "cw"], ["a2", "b2"])
     world.gaps.add("b2")
     assert world.run(40).shape() == "a1 b1 c1"
-    assert world.decision.next == "the learner b2 copies the history"
+    assert world.decision.next == transcribed("b2")
     world.gaps.clear()
     times = []
     world.after_action = lambda action: times.append(world.at)
@@ -117,9 +118,7 @@ def test_without_a_safe_order_a_draining_voter_waits_and_it_is_said_what_to_star
     world = always_survives(World(TWO_TWO_ONE, ["a3"]))
     world.draining.add("a2")
     assert world.run(40).changes() == []
-    assert "witness, in c or a further region" in world.decision.next
-    assert "--region c --role witness" in world.decision.next
-    assert "without a2 the cluster does not survive the loss of b" in world.decision.next
+    assert world.decision.next == transcribed("c", "--region c --role", "a2", "b")
     world.members.add("cw2")
     assert world.run(6).voters == {"a1", "a3", "b1", "b2", "cw"}
 
@@ -155,16 +154,16 @@ def test_it_is_said_while_a_commit_may_be_in_one_region_only() -> None:
     world = World(TWO_TWO_ONE)
     world.dead |= {"a1", "a2"}
     assert "alone has a majority" not in missing(world.run(5))
-    assert "b alone has a majority of the votes: what was acknowledged last" in missing(world.run(20))
+    assert missing(world.run(20)) == transcribed("b")
     assert "alone has a majority" not in missing(grown("a1 a2 a3"))
-    assert "the unnamed region alone has a majority" in missing(World(["_1", "_2", "a3"]).run(1))
+    assert missing(World(["_1", "_2", "a3"]).run(1)) == transcribed()
 
 
 def test_a_region_that_returns_votes_when_it_has_the_values_of_its_absence_and_not_only_the_last() -> None:
     world = World(["b1", "b2", "cw"], ["a1", "a2"])
     world.awaits_value_since["a1"] = 2.0
     assert world.run(9).shape() == "b2 c1"
-    assert world.decision.next == "the learner a1 copies big values"
+    assert world.decision.next == transcribed("a1")
     world.awaits_value_since["a1"] = 8.0
     assert world.run(1).shape() == "a2 b2 c1"
 
@@ -173,20 +172,20 @@ def test_while_the_witness_is_lost_commits_stay_in_two_regions() -> None:
     world = World(TWO_TWO_ONE, ["a3", "b3"])
     world.dead.add("cw")
     assert world.run(40).voters == set(TWO_TWO_ONE)
-    assert "cw (c) does not answer" in missing(world)
+    assert missing(world) == transcribed("cw (c)")
 
 
 def test_the_voters_that_a_drill_silences_stay_and_that_time_is_not_counted() -> None:
     world = World(TWO_TWO_ONE, ["a3", "d1", "d2"])
     world.drill, world.dead = "b", {"b1", "b2"}
-    assert "a drill of b runs" in world.run(30).decision.next
+    assert world.run(30).decision.next == transcribed("b")
     world.drill = None
     assert world.run(3).actions == []
 
 
 def test_the_leader_returns_home_when_it_has_been_quiet_there() -> None:
     world = World(["b1", "b2", "a1", "a2", "cw"]).run(15)
-    assert world.plans == ("the leader returns to a in 6 s if all stays well",)
+    assert world.plans == (transcribed("6 s"),)
     assert world.decision.next == ""
     world.dead.add("a2")
     world.run(1).dead.clear()
@@ -235,7 +234,7 @@ def test_votes_move_to_a_region_that_is_clearly_nearer_after_a_quiet_time() -> N
     assert not [action for action in world.run(19).actions if isinstance(action, Promote | Learn)]
     world.gaps.add("a2")
     assert world.run(10).shape() == "a2 c1 d2"
-    assert world.decision.next == "votes move when the voter a2 has all of history"
+    assert world.decision.next == transcribed("a2")
     world.gaps.clear()
     assert world.run(1).shape() == "a2 b2 c1"
 
@@ -243,25 +242,25 @@ def test_votes_move_to_a_region_that_is_clearly_nearer_after_a_quiet_time() -> N
 @pytest.mark.parametrize(
     ("nodes", "workers", "said"),
     [
-        ("a1 a2 a3", "", "all nodes that may vote stand in a. It takes one in a second region"),
+        ("a1 a2 a3", "", transcribed()),
         (
             "a1 a2 b1",
             "",
-            "One small witness anywhere else is enough: thaiyyal-node start --join … --region NAME",
+            transcribed("--join", "--region NAME"),
         ),
-        ("a1 a2 b1", "d", "--region d --role witness; d has only nodes that cannot vote"),
-        ("a1 a2 cw", "", "only nodes in a can lead, and a witness cannot take their place"),
-        ("a1 bw cw", "", "One node that is no witness in another region is enough"),
+        ("a1 a2 b1", "d", transcribed("--region d --role", "d")),
+        ("a1 a2 cw", "", transcribed()),
+        ("a1 bw cw", "", transcribed()),
     ],
 )
-def test_it_is_said_what_is_missing(nodes: str, workers: str, said: str) -> None:
-    assert said in missing(grown(nodes), *workers)
+def test_it_is_said_what_is_missing(nodes: str, workers: str, said: Transcribed) -> None:
+    assert missing(grown(nodes), *workers) == said
 
 
 def test_nothing_is_missing_once_the_votes_are_placed() -> None:
     world = World(["a1", "a2", "a3"], ["b1", "b2", "cw"]).run(1)
-    assert "votes are on their way" in missing(world)
+    assert missing(world) == transcribed()
     assert missing(world.run(6)) == ""
     world.dead |= {"b1", "b2"}
-    assert "b1 (b) and b2 (b) do not answer" in missing(world.run(1))
-    assert "are down in b" in missing(world.run(20))
+    assert missing(world.run(1)) == transcribed("b1 (b)", "b2 (b)")
+    assert missing(world.run(20)) == transcribed("b")

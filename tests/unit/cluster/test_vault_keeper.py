@@ -19,6 +19,7 @@ from node.coordinator.state.levels import LEVEL
 from node.errors import NotFound, RequestInvalid, Unavailable
 from node.features.rules.state import PutRules
 from node.identity.master_keys import MasterKeys
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import MemoryLog, running
 
 OLD, NEW = b"o" * 32, b"n" * 32
@@ -167,7 +168,7 @@ async def test_a_rotation_that_was_broken_off_goes_on(cluster: Cluster) -> None:
 
 async def test_without_a_master_key_it_is_said_what_to_do(cluster: Cluster) -> None:
     bare = cluster.node()
-    with pytest.raises(KeyMissing, match="encryption new-key") as refused:
+    with pytest.raises(KeyMissing, check=transcribed()) as refused:
         await bare.set_secret("shop", "TOKEN", "secret-value")
     problem = problem_object(refused.value)
     assert (problem["status"], problem["code"]) == (503, "key_missing")
@@ -219,7 +220,7 @@ async def test_a_cluster_without_a_master_key_has_a_key_of_links_that_can_be_sea
     assert keyed.link_key() == key
     assert len((await keyed.overview()).in_use) == 1
     await bare.catch_up("shop")
-    with pytest.raises(KeyMissing, match="master key"):
+    with pytest.raises(KeyMissing, check=transcribed()):
         bare.link_key()
 
 

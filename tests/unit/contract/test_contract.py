@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.transcripts import transcribed
 from thaiyyal import (
     Code,
     Connection,
@@ -80,7 +81,7 @@ def test_a_connection_has_the_fields_of_its_bases_and_shows_nothing_of_a_secret(
 
 
 def test_a_connection_whose_open_would_block_is_refused_where_it_is_written():
-    with pytest.raises(StepTypeError, match="write `async def open`"):
+    with pytest.raises(StepTypeError, check=transcribed("open")):
         type("Blocking", (Connection,), {"open": lambda self: None})
 
 
@@ -95,7 +96,7 @@ def test_a_step_tells_its_connection_its_code_and_its_result():
 async def test_a_parameter_gets_what_its_annotation_says():
     ticket = {"level": "low", "due": "2026-01-02"}
     assert await run_step(close, tickets=[ticket], connection=Desk(host="a")) == ticket
-    with pytest.raises(StepFailed, match="tickets: level: 'high' is not") as raised:
+    with pytest.raises(StepFailed, check=transcribed("tickets", "level", "high")) as raised:
         await run_step(close, tickets=[{"level": "high"}], connection=Desk(host="a"))
     assert raised.value.code == "invalid_data"
 
@@ -107,16 +108,16 @@ def untyped(*, connection): ...
 
 
 @pytest.mark.parametrize(
-    ("function", "advice"),
-    [(code_by_edge, "before it"), (secret_in_data, "move it"), (two, "one at most"), (untyped, "annotate")],
+    "function",
+    [code_by_edge, secret_in_data, two, untyped],
 )
-async def test_a_parameter_that_cannot_keep_its_promise_is_refused(function, advice):
-    with pytest.raises(StepTypeError, match=advice):
+async def test_a_parameter_that_cannot_keep_its_promise_is_refused(function):
+    with pytest.raises(StepTypeError, check=transcribed()):
         await run_step(function)
 
 
 async def test_addresses_are_checked_before_a_connection_is_opened():
-    with pytest.raises(ConnectionFailed, match=":7 is not allowed"):
+    with pytest.raises(ConnectionFailed, check=transcribed(":7")):
         async with opened(Desk(host="127.0.0.1"), allowed=["127.0.0.1:8"]):
             pass
 
@@ -135,7 +136,7 @@ async def test_a_trigger_goes_on_behind_its_position_and_is_acknowledged_in_orde
         assert (read.position, read.behind, acknowledged) == ("4", 9, [])
         await read.acknowledge()
         assert acknowledged == [3, 4]
-        with pytest.raises(StepFailed, match="each of its events needs one"):
+        with pytest.raises(StepFailed, check=transcribed()):
             await read.take()
 
 
@@ -144,21 +145,21 @@ async def test_positions_and_partitions_are_bounded():
         return range(count)
 
     checked(Event(1, position="ä" * 2048), has_positions=True)
-    with pytest.raises(StepFailed, match="4096 bytes"):
+    with pytest.raises(StepFailed, check=transcribed("4096")):
         checked(Event(1, position="ä" * 2048 + "a"), has_positions=True)
     declared = Trigger("desk.parts", numbered, numbered)
     assert len(await partitions_of(declared, {"count": 1024}, None)) == 1024
-    with pytest.raises(StepFailed, match="1024 partitions"):
+    with pytest.raises(StepFailed, check=transcribed("1024")):
         await partitions_of(declared, {"count": 1025}, None)
 
 
 def test_the_secret_of_another_library_is_not_taken_for_a_readable_field():
-    with pytest.raises(StepTypeError, match="with thaiyyal's Secret"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         describe_connection(type("_Other", (Connection,), {"__annotations__": {"word": "SecretStr"}}))
 
 
 def test_a_trigger_is_an_async_generator():
-    with pytest.raises(StepTypeError, match="yields events"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         trigger("desk.tickets")(close)
 
 

@@ -20,6 +20,7 @@ from node.coordinator.state.store.live import LiveStore
 from node.errors import NotFound, RequestInvalid, Unavailable
 from node.features.access.background import AccessServiceSettings, ApiAccess
 from node.features.access.leader import Admitting
+from tests.transcripts import transcribed
 from tests.unit.cluster.test_signing import Handler, Wire
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.rig import running
@@ -145,5 +146,5 @@ async def test_a_node_without_a_replica_asks_and_remembers_for_a_short_time(tmp_
         assert await worker.find(made.id) is None
         for guess in ("a", "b"):
             assert await worker.find(guess) is None
-        with pytest.raises(Unavailable, match="too many unknown tokens"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await worker.find("c")

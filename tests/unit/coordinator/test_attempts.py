@@ -14,6 +14,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Stage
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -204,7 +205,7 @@ def test_a_task_that_kills_its_runner_three_times_fails_with_the_reason():
     lost(m, x, at_fault=True)
     assert x.status == "failed"
     assert x.error is not None
-    assert "ended its runner 3 times: signal 9" in x.error.message
+    assert x.error.message == transcribed("3", "9")
 
 
 def test_a_task_that_is_lost_again_and_again_by_nobodys_fault_fails_at_last():
@@ -217,7 +218,7 @@ def test_a_task_that_is_lost_again_and_again_by_nobodys_fault_fails_at_last():
     lost(m, x)
     assert x.status == "failed"
     assert x.error is not None
-    assert "was lost 100 times" in x.error.message
+    assert x.error.message == transcribed("100")
 
 
 def test_losses_that_are_not_its_fault_never_fail_a_read():

@@ -19,6 +19,7 @@ from node.coordinator.state.store.history_copy import HistoryCopier, PageRequest
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, image, start
 from tests.unit.coordinator.rig import running
 from tests.unit.coordinator.test_history_copy import opened
@@ -249,7 +250,7 @@ async def test_a_node_with_a_gap_gives_no_records_to_others(tmp_path):
     index, chunks = node.stores.begin_snapshot()
     with opened(tmp_path) as stores:
         stores.install(index, chunks)
-        with pytest.raises(Unavailable, match="not whole"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await answer_page(
                 msgspec.msgpack.encode(PageRequest(0, 0.0, 0, audit=(0, 9))), stores, node.settings
             )

@@ -40,6 +40,7 @@ from node.errors import NotFound
 from node.features.breakpoints.state import AddBreakpoint
 from node.features.queues.questions import ForceBreaker, ListBreakers
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
 from tests.waiting import until
@@ -393,13 +394,13 @@ async def test_a_breaker_that_is_forced_open_stays_and_why_says_by_whom(tmp_path
         (held,) = await rig.engine.start([rig.request()])
         await settle()
         (reason,) = (await rig.engine.why(held.id)).reasons
-        assert reason.text.startswith("breaker open for host api.example:443, forced by local:ann since ")
-        assert reason.to_change == f"thaiyyal-node breakers force {view.id} auto"
+        assert reason.text == transcribed("api.example:443", "local:ann")
+        assert reason.to_change == transcribed(view.id)
         await asyncio.sleep(0.3)
         assert sink.calls == 1
         await engine_of(rig.engine).ask(ForceBreaker(view.id, "auto"))
         assert (await rig.engine.get(held.id, wait_s=5)).status == "completed"
-        with pytest.raises(NotFound, match="no breaker 00"):
+        with pytest.raises(NotFound, check=transcribed("00")):
             await engine_of(rig.engine).ask(ForceBreaker("00", "open"))
 
 

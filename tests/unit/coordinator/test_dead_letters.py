@@ -21,6 +21,7 @@ from node.coordinator.state.state import Stage
 from node.features.dead_letters.questions import LetterFilter
 from node.features.dead_letters.views import matches
 from node.values.error_texts import normal_text
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, spawns, waits
 from workflow import codec
 from workflow.messages import RetryPolicy, StepPolicy
@@ -268,20 +269,19 @@ def test_a_loop_waits_for_its_dead_letter():
 
 
 @pytest.mark.parametrize(
-    ("segments", "level", "reason"),
+    ("segments", "level"),
     [
-        ([Seg(effect="write", policy=policy())], 2, "no value"),
+        ([Seg(effect="write", policy=policy())], 2),
         (
             [Seg(), Seg(), Seg(effect="write", after=[0, 1], needs=[0, 1], policy=policy())],
             2,
-            "other results",
         ),
-        ([Seg(), Seg(effect="write", after=[(0, "if")], needs=[0], policy=policy())], 2, "condition"),
-        ([Seg(), Seg(steps=2, effect="write", after=[0], needs=[0], policy=policy())], 2, "same task"),
-        ([Seg(), Seg(effect="write", after=[0], needs=[0], policy=policy())], 1, "language level 1"),
+        ([Seg(), Seg(effect="write", after=[(0, "if")], needs=[0], policy=policy())], 2),
+        ([Seg(), Seg(steps=2, effect="write", after=[0], needs=[0], policy=policy())], 2),
+        ([Seg(), Seg(effect="write", after=[0], needs=[0], policy=policy())], 1),
     ],
 )
-def test_an_edit_is_refused_where_the_step_would_not_get_just_that_value(segments, level, reason):
+def test_an_edit_is_refused_where_the_step_would_not_get_just_that_value(segments, level):
     plan = make_plan(segments, level=level)
     machine = Machine(plan)
     x = machine.start(plan)
@@ -293,7 +293,7 @@ def test_an_edit_is_refused_where_the_step_would_not_get_just_that_value(segment
     (answer,) = machine.do(c.RedriveLetters([letter.number], b"\x09")).answers
     assert isinstance(answer, Refused)
     assert answer.code == "conflict"
-    assert reason in answer.message
+    assert answer.message == transcribed()
     assert letters(machine) == [letter]
 
 

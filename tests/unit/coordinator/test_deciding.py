@@ -11,6 +11,7 @@ from node.caller import Caller
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run.decisions import Awaited, awaited_in, may_decide, names_of, signed
 from node.coordinator.state.program import Program
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.level2.decisions import problem_of
 
@@ -65,13 +66,10 @@ def test_what_was_said_of_who_decides_becomes_a_claim() -> None:
 def test_a_decision_says_whether_and_perhaps_why() -> None:
     for decision in ({"approved": True}, {"approved": False, "comment": "no"}, {"approved": True, "by": "x"}):
         assert problem_of(decision) is None
-    assert problem_of(None) == "it is null, not an object"
-    assert problem_of([]) == "it is an array, not an object"
-    assert problem_of({"approved": "yes"}) == "`approved` is a text, not true or false"
-    assert (
-        problem_of({"approved": True, "claimed_by": "x"})
-        == "it has a field 'claimed_by', which decisions do not have"
-    )
+    assert problem_of(None) == transcribed()
+    assert problem_of([]) == transcribed()
+    assert problem_of({"approved": "yes"}) == transcribed()
+    assert problem_of({"approved": True, "claimed_by": "x"}) == transcribed("claimed_by")
     assert problem_of({"approved": True, "claimed_by": "x"}, is_checked=True) is None
 
 

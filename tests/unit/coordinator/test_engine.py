@@ -25,6 +25,7 @@ from node.errors import (
 from node.features import schema
 from node.worker.messages import Lost, TaskOutcome
 from raft import errors as raft_errors
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
 from tests.unit.coordinator.rig import MemoryLog, encode, raise_level, running, settle
 from workflow import codec
@@ -99,7 +100,7 @@ async def test_a_key_gives_the_same_execution_again_even_after_its_end(tmp_path)
         assert again.status == "completed"
         await rig.engine.flush()
         assert (await rig.run(idempotency_key="k")).id == first.id
-        with pytest.raises(RequestInvalid, match="another request") as refused:
+        with pytest.raises(RequestInvalid, check=transcribed()) as refused:
             await rig.run(idempotency_key="k", inputs=b"\x01")
         assert (refused.value.detail_code, refused.value.status) == ("conflict", 422)
 
@@ -130,7 +131,7 @@ async def test_a_key_gives_the_same_execution_whatever_has_become_of_the_workflo
         await rig.engine.delete_workflow("w")
         assert (await rig.run(**named)).id == first.id
         for other in ({"inputs": b"\x80"}, {"version": 1}, {"workflow_id": "v"}):
-            with pytest.raises(RequestInvalid, match="another request"):
+            with pytest.raises(RequestInvalid, check=transcribed()):
                 await rig.run(**named | other)
 
 
@@ -424,7 +425,7 @@ async def test_a_task_that_nobody_can_start_fails_after_a_while(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=behave, settings=settings) as rig:
         view = await rig.run()
         assert view.status == "failed"
-        assert "no worker could start it in 6 tries: no such file" in view.error.message
+        assert view.error.message == transcribed("6", "such file")
 
 
 async def test_a_wait_ends_by_its_timer_and_never_early(tmp_path):

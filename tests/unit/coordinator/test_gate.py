@@ -15,6 +15,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Gate
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, put, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
 from workflow import codec
@@ -180,4 +181,4 @@ async def test_why_says_what_an_execution_waits_for(tmp_path: Path):
         why = await rig.engine.why(views[2].id)  # type: ignore[union-attr]
         assert why.status == "queued"
         assert "1 of 1 executions" in why.text
-        assert "1 wait before it" in why.text
+        assert why.text == transcribed("1")

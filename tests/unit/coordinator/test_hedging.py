@@ -12,6 +12,7 @@ import pytest
 from node.coordinator.leader.hedges import Durations
 from node.coordinator.settings import Settings
 from node.worker.messages import Lost
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, retrying
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running
 from tests.waiting import until
@@ -71,7 +72,7 @@ async def test_the_first_result_counts_and_the_slower_worker_is_told_to_stop(tmp
     async with two(tmp_path) as m:
         run, task = await m.hedged()
         why = await m.rig.engine.why(task.execution_id)
-        assert "runs at worker w1 and w2" in why.reasons[0].text
+        assert why.reasons[0].text == transcribed("w1", "w2")
         m.other.finish(task, m.result())
         view = await run
         assert (view.status, view.node_results) == ("completed", {"s0": b"\x07"})

@@ -30,6 +30,7 @@ from raft.driver import Raft
 from raft.effects import Role
 from raft.errors import MembershipRefused
 from raft.transport import MemoryNetwork
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, image, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, Rig, running
 from tests.waiting import DEADLINE_S, until
@@ -375,10 +376,10 @@ async def test_a_source_that_is_not_whole_or_behind_refuses(tmp_path):
         with opened(tmp_path) as stores:
             stores.install(index + 1, [data])
             found = copier(stores, origin)
-            with pytest.raises(Unavailable, match="written up to"):
+            with pytest.raises(Unavailable, check=transcribed()):
                 await found.copy_page()
             origin.stores._history.mark_gap(index + 9, since=0.0)
-            with pytest.raises(Unavailable, match="not whole"):
+            with pytest.raises(Unavailable, check=transcribed()):
                 await found.copy_page()
             assert stores.gap is not None
 
@@ -434,7 +435,7 @@ async def test_a_source_that_leads_in_circles_is_refused(tmp_path):
                 return history_copy._encode(HistoryPage([], [], 3))
 
             found = HistoryCopier(stores, fetch, stores._settings, now=lambda: 1000.0)
-            with pytest.raises(Unavailable, match="damaged"):
+            with pytest.raises(Unavailable, check=transcribed()):
                 await found.copy_page()
 
 
@@ -645,7 +646,7 @@ async def test_a_source_writes_what_has_ended_before_it_answers(tmp_path):
         request = history_copy._encode(history_copy.PageRequest(index, 0.0, NUMBER_MAX))
         page = history_copy._page_decoder.decode(await rig.engine.history_page(request))
         assert len(page.rows) == 1
-        with pytest.raises(Unavailable, match="has applied"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await rig.engine.history_page(
                 history_copy._encode(history_copy.PageRequest(index + 99, 0.0, NUMBER_MAX))
             )

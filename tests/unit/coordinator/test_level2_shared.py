@@ -14,6 +14,7 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage, executions_without_next_step
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, image, make_plan, start, waits
 from workflow import codec
 from workflow.messages import RetryPolicy, StepPolicy
@@ -319,7 +320,7 @@ def test_versions_are_found_the_newest_without_a_number():
     x = m.start(WAIT, "p9")
     m.report(x, 0, child_wait(version=3.0))
     assert x.error.code == "workflow_not_found"
-    assert "no version 3" in x.error.message
+    assert x.error.message == transcribed("3")
 
 
 def test_an_unknown_workflow_fails_the_step():

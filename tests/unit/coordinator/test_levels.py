@@ -18,6 +18,7 @@ from node.errors import Conflict, RequestInvalid
 from node.features import schema
 from raft.effects import Role
 from tests.cluster_rig import Rig
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, failed, retrying
 from tests.unit.coordinator.rig import MemoryLog, raise_level, running, settle
 from tests.unit.coordinator.test_members import HASH, member, token
@@ -78,7 +79,7 @@ def test_a_node_below_the_level_is_neither_admitted_nor_taken_back():
     refused = answer(machine, c.Admit(HASH, member("n3", level=1)))
     assert isinstance(refused, Refused)
     assert refused.code == "level_too_low"
-    assert "n3 (version 1) speaks feature levels up to 1, the cluster has level 2: upgrade" in refused.message
+    assert refused.message == transcribed("n3", "1", "2")
     downgraded = answer(machine, up_at("n2", 1))
     assert isinstance(downgraded, Refused)
     assert machine.state.membership.members["n2"].level == 2
@@ -221,7 +222,7 @@ async def test_limits_of_data_are_replicated_once_all_members_know_them(tmp_path
 
 async def test_a_key_of_classes_waits_until_all_members_can_read_its_row(tmp_path):
     async with running(tmp_path, {}, level=7) as rig:
-        with pytest.raises(Conflict, match="feature level 8"):
+        with pytest.raises(Conflict, check=transcribed("8")):
             await rig.engine.put_sealed("default", "classes", "key", b"sealed", instead_of=b"")
 
 
@@ -243,7 +244,7 @@ async def test_a_command_that_a_member_does_not_speak_is_refused_with_its_name(t
         await rig.engine.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="0.1.0", slots=2, level=1
         )
-        with pytest.raises(Conflict, match=r"feature level 2 .*: upgrade n1 \(0\.1\.0\) first"):
+        with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
             await rig.engine.propose(PutLater())
         assert not rig.engine.leader.proposing.inbox_commands
 

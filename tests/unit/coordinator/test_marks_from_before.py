@@ -20,6 +20,7 @@ from node.features.marks.state import PutMarks
 from node.features.marks.ways import FROM_BEFORE, Ways
 from node.worker.messages import Lost
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig, raise_level, running, settle
 from workflow.messages import Marks, NewKey
 
@@ -70,9 +71,9 @@ async def test_below_level_8_a_class_at_a_step_is_an_editors_key_and_no_replica_
 @pytest.mark.parametrize("more", [{"subject": "inputs.a"}, {"inputs": {"a": {"class": "health"}}}])
 async def test_below_level_8_what_surely_marks_is_refused(tmp_path, more):
     async with cluster(tmp_path, 7) as rig:
-        with pytest.raises(Conflict, match="feature level 8"):
+        with pytest.raises(Conflict, check=transcribed("8")):
             await start(rig, workflow=file("health", **more))
-        with pytest.raises(Conflict, match="feature level 8"):
+        with pytest.raises(Conflict, check=transcribed("8")):
             await rig.engine.register_workflow(workflow_id="w", payload=file("health", **more))
 
 

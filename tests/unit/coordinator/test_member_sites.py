@@ -8,6 +8,7 @@ import pytest
 from node.coordinator.run import commands as c
 from node.coordinator.state.levels import REGIONS_LEVEL
 from node.sites import NOWHERE, Site, site_of
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.test_members import HASH, answer, member, refusal, token, up
 
@@ -41,17 +42,19 @@ def site_in(machine: Machine, id: str) -> Site:
 @pytest.mark.parametrize(
     ("before", "now", "told"),
     [
-        (EU, US, "stands in eu, and is started in us"),
-        (EU, NOWHERE, "stands in eu, and is started without a region"),
-        (WITNESS, Site("ap"), "Start it with --role witness"),
-        (Site("ap"), WITNESS, "Start it without --role witness"),
-        (NOWHERE, WITNESS, "is no witness"),
+        (EU, US, transcribed("eu", "us")),
+        (EU, NOWHERE, transcribed("eu")),
+        (WITNESS, Site("ap"), transcribed("--role")),
+        (Site("ap"), WITNESS, transcribed("--role")),
+        (NOWHERE, WITNESS, transcribed()),
     ],
 )
-def test_a_member_that_comes_back_as_another_is_refused_with_what_to_do(before: Site, now: Site, told: str):
+def test_a_member_that_comes_back_as_another_is_refused_with_what_to_do(
+    before: Site, now: Site, told: Transcribed
+):
     machine = cluster(before, EU)
     assert refusal(machine, reports("n0", now)) == "member_site"
-    assert told in answer(machine, reports("n0", now)).message
+    assert answer(machine, reports("n0", now)).message == told
     assert refusal(machine, joins("n0", now)) == "member_site", "nor by a repetition of its join"
 
 

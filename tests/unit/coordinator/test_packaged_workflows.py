@@ -18,6 +18,7 @@ from node.errors import Conflict
 from node.worker.messages import Lost
 from node.worker.outside_errors import error_result
 from tests.described_packages import acme, add, one_step, querying
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig, running
 from workflow import codec
 from workflow.messages import SegmentResult, StepError, Task
@@ -113,9 +114,9 @@ async def test_nothing_is_stored_whose_package_goes_on_its_way_to_the_log(
     monkeypatch.setattr(c.PutDefinition, "apply", late)
     async with cluster(tmp_path) as rig:
         add(rig.engine.state, acme("1"))
-        assert "unknown step type" in str(await started(rig, querying()))
+        assert str(await started(rig, querying())) == transcribed()
         add(rig.engine.state, acme("1"))
-        with pytest.raises(Conflict, match="packages add acme==1"):
+        with pytest.raises(Conflict, check=transcribed("acme==1")):
             await register(rig, querying())
         assert not rig.engine.state.definitions
 

@@ -27,6 +27,7 @@ from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, put, start
 from workflow.messages import Marked, NewKey, SegmentResult, StepError, Wait
 
@@ -357,7 +358,7 @@ async def test_with_no_room_nothing_is_kept_or_copied_and_what_was_kept_goes(clu
 def test_only_the_room_for_recordings_may_be_set_to_zero():
     assert with_limits(Settings(), {"recordings_bytes_max": "0"}).recordings_bytes_max == 0
     for name, text in [("recordings_bytes_max", "much"), ("recordings_execution_bytes_max", "0")]:
-        with pytest.raises(ValueError, match=f"{name} must be a whole number"):
+        with pytest.raises(ValueError, check=transcribed(name)):
             with_limits(Settings(), {name: text})
 
 
@@ -445,9 +446,9 @@ async def test_a_new_voter_gets_ended_and_live_recordings_in_pages_and_goes_on_a
         await late.copy(source.page, 1)
     source.sizes.clear()
     for _ in range(5):
-        with pytest.raises(Unavailable, match="still copying"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await late.moves(live)
-        with pytest.raises(Unavailable, match="not whole"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await late.page(history_copy._encode(PageRequest(0, 0.0, 9)))
         cluster.signal(live)
         await source.flush()

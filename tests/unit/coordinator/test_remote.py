@@ -24,6 +24,7 @@ from node.worker.session import (
     Welcome,
     encode,
 )
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, retrying
 from workflow.messages import StepPolicy
@@ -318,7 +319,7 @@ async def test_a_paused_member_stays_and_gets_nothing_new(tmp_path):
         assert cluster.where(second) == []
         [reason] = (await cluster.coordinator.why(second)).reasons
         assert reason.code == "workers_paused"
-        assert reason.to_change == "thaiyyal-node workers resume NODE, or start another worker"
+        assert reason.to_change == transcribed()
         worker.pool.finish(next(iter(worker.pool.frames)), done(READ, 0))
         assert (await cluster.ended(first)).status == "completed"
         worker.restart()
@@ -614,7 +615,7 @@ async def test_a_queue_that_nobody_takes_waits_and_says_so(tmp_path):
         }
         view = await cluster.ended(waits)
         assert view.error.code == "schedule_to_start"
-        assert "none of 1 live workers takes queue 'gpu' with zone=b" in view.error.message
+        assert view.error.message == transcribed("1", "gpu", "zone=b")
         cluster.add_worker("g1", queues=["gpu"], labels={"zone": "b"})
         await cluster.admit("g1")
         assert (await cluster.ended(await cluster.start("gpu"))).status == "completed"

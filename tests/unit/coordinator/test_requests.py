@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.requests import EXPIRED, Asked, Request, RequestLimits, Requests
+from tests.transcripts import transcribed
 
 ASKED = Request(
     "putValue",
@@ -31,7 +32,7 @@ def request(number: int, at: float = 0.0) -> Request:
 def test_so_many_may_wait_until_their_time_is_over() -> None:
     requests, limits = Requests(), RequestLimits(waiting_max=2)
     assert [requests.add("acme", request(number), limits) for number in (1, 2)] == [1, 2]
-    with pytest.raises(Refusal, match="2 calls wait") as refused:
+    with pytest.raises(Refusal, check=transcribed("2")) as refused:
         requests.add("acme", request(3, at=99.9), limits)
     assert refused.value.limit == "requests.waiting_max"
     assert requests.add("other", request(3), limits) == 1, "each tenant has its own"
@@ -43,7 +44,7 @@ def test_their_bodies_have_a_bound() -> None:
     requests, limits = Requests(), RequestLimits(waiting_bytes_max=10)
     for number in (1, 2):
         requests.add("acme", request(number), limits)
-    with pytest.raises(Refusal, match="hold 10 bytes") as refused:
+    with pytest.raises(Refusal, check=transcribed("10")) as refused:
         requests.add("acme", request(3), limits)
     assert refused.value.limit == "requests.waiting_bytes_max"
 

@@ -10,6 +10,7 @@ from node.coordinator.run.operations import forked
 from node.coordinator.state.effects import Accepted, Ready, Refused
 from node.coordinator.state.journal import expand
 from node.coordinator.state.state import Stage, encode_execution
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -258,16 +259,16 @@ def test_what_cannot_be_skipped_says_why():
         return answer.message
 
     only = "only a step that waits or has failed is skipped"
-    assert why(1) == f"step s1 has not been reached; {only}"
-    assert why(2) == "items of the loop s2 run; skip steps inside it, with their path"
-    assert why(3, (7,)).startswith("step s3 does not run under the loop path [7]")
-    assert why(4) == "step s4 runs in one task with s5, which comes after it: skip s5, or fork"
-    assert "the results of the steps before it, in the same task, are not known" in why(5)
-    assert "which of its ports go on depends on its own outcome" in why(6)
+    assert why(1) == transcribed("s1", only)
+    assert why(2) == transcribed("s2")
+    assert why(3, (7,)) == transcribed("s3", "[7]")
+    assert why(4) == transcribed("s4", "s5")
+    assert why(5) == transcribed()
+    assert why(6) == transcribed()
     m.report(x, 0, done(plan, 0))
-    assert why(0) == f"step s0 is done already; {only}"
+    assert why(0) == transcribed("s0", "done", only)
     m.do(c.Cancel("x", ""))
-    assert why(1) == "execution x is ending (cancelled)"
+    assert why(1) == transcribed("x", "(cancelled)")
 
 
 def test_a_failed_execution_goes_on_when_its_failed_step_is_skipped():
@@ -355,14 +356,14 @@ def test_what_cannot_be_forked_says_why():
     plan = make_plan([Seg(effect="read", body=1), Seg(effect="read", scope=1), Seg(after=[0])])
     m = Machine(plan, chain(3, level=1))
     x = m.start(plan)
-    assert fork(m, x, "nope") == "the workflow has no step 'nope'"
-    assert fork(m, x, "s1") == "step s1 is inside the loop s0: fork from s0"
-    assert fork(m, x, "s0", results={"s2": b"\x01"}).startswith("step s2 is not before s0")
+    assert fork(m, x, "nope") == transcribed("nope")
+    assert fork(m, x, "s1") == transcribed("s1", "s0")
+    assert fork(m, x, "s0", results={"s2": b"\x01"}) == transcribed("s2", "s0")
     one = chain(3, level=1)
     y = m.start(one, "w")
     for segment in range(2):
         m.report(y, segment, done(one, segment))
-    assert fork(m, y, "s1").startswith("at language level 1 steps share a state")
+    assert fork(m, y, "s1") == transcribed()
 
 
 def test_a_fork_at_level_one_goes_from_where_it_failed_with_its_state():

@@ -22,6 +22,7 @@ from node.errors import AgreementNeeded, Forbidden, NotFound
 from node.rights.judge import CLUSTER, SOME, TENANT, Judge, Thing
 from node.rights.permissions import Permission
 from node.rights.rules import GRANTS_RULE, Agreement
+from tests.transcripts import transcribed
 
 ANN = Caller(
     "jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0, asks="look"
@@ -291,7 +292,7 @@ def test_what_may_not_be_read_is_not_there_and_the_rest_says_who_forbids_it(repl
         return None
 
     for asks in (Permission.READ, Permission.OPERATE, Permission.WRITE):
-        assert str(refusal(asks, "payroll")) == "there is no workflow payroll"
+        assert str(refusal(asks, "payroll")) == transcribed("payroll")
     assert refusal(Permission.READ, "refund") is None
     assert "needs operator" in str(refusal(Permission.OPERATE, "refund"))
     held = refusal(Permission.WRITE, "refund")
@@ -308,7 +309,7 @@ def test_what_a_call_does_besides_needs_no_permit_and_may_meet_no_forbid(replica
         replica.rights.check_workflow("refund", also=Permission.START)
         assert replica.rights.may_start("refund")
         assert not replica.rights.may_start("payout")
-        with pytest.raises(Forbidden, match="rule wall forbids it"):
+        with pytest.raises(Forbidden, check=transcribed("wall")):
             replica.rights.check_workflow("payout", also=Permission.START)
 
 
@@ -351,7 +352,7 @@ def test_grants_make_room_for_others_when_they_are_over(replica: Replica) -> Non
     first = give("a", 10.0, 0.0)
     give("b", 20.0, 0.0)
     assert give("a", 99.0, 0.0) is first, "the same again"
-    with pytest.raises(Refusal, match="2 roles are given"):
+    with pytest.raises(Refusal, check=transcribed("2")):
         give("c", 30.0, 9.0)
     give("c", 30.0, 10.0)
     assert sorted(id for _, id in rights.grants) == ["b", "c"]

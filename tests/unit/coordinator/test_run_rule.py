@@ -7,6 +7,7 @@ import pytest
 
 from node.coordinator.run.failures import may_retry, retry_delay_s
 from node.coordinator.state.state import Stage
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -272,9 +273,7 @@ def test_a_loop_that_cannot_fit_into_the_history_is_refused_before_its_first_ite
         return
     assert x.error is not None
     assert (x.error.code, x.error.node) == ("history_too_long", "s0")
-    assert (
-        f"the loop has {items} items, and the history of the execution has room for {fit}:" in x.error.message
-    )
+    assert x.error.message == transcribed(items, fit)
     assert not [entry for entry in x.journal if entry.path]
 
 

@@ -12,6 +12,7 @@ from node.coordinator.leader.workers import NEAR_WORK_S, SHORT_S, Worker
 from node.coordinator.state.effects import Ready, TimerKey
 from node.coordinator.state.program import OVERHEAD_S
 from node.coordinator.state.state import Stage
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, make_plan
 
 
@@ -336,7 +337,7 @@ def test_what_waits_says_who_could_take_it():
     reasons = {reason.queue: (reason.waiting, reason.workers_fitting) for reason in made.waiting_reasons()}
     assert reasons == {"default": (1, 1), "gpu": (1, 0)}
     assert "takes queue 'gpu' with zone=b" in made.why_not_taken(("2", 0, (), 1))
-    assert "draining or full" in made.why_not_taken(("1", 0, (), 1))
+    assert made.why_not_taken(("1", 0, (), 1)) == transcribed()
     made.workers["a"].capacity = 3
     assert "busy" in made.why_not_taken(("1", 0, (), 1))
 

@@ -19,6 +19,7 @@ from node.coordinator.state.store import scrubbing as store_scrubbing
 from node.coordinator.state.store.rebuilding import rebuild
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.errors import StorageFull, Unavailable
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
 from tests.unit.coordinator.test_on_raft import behave, node
 
@@ -134,7 +135,7 @@ async def test_a_disk_that_fills_says_so_and_none_is_rebuilt_without_room_for_bo
         kept = await with_erased_rows(rig, 50)
         with monkeypatch.context() as patch:
             patch.setattr(store_scrubbing, "rebuild", fills)
-            with pytest.raises(StorageFull, match="became full"):
+            with pytest.raises(StorageFull, check=transcribed()):
                 await rig.engine.scrub()
             patch.setattr(store_scrubbing, "check_room", is_full_for_history)
             with pytest.raises(StorageFull, match="no room"):

@@ -18,6 +18,7 @@ from node.coordinator.state.state import Stage, scopes_of
 from node.errors import RequestInvalid
 from node.features import schema
 from node.values.policy_keys import keys_or_shared
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, put, spawns, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
 from workflow import codec
@@ -165,7 +166,7 @@ def test_cancel_oldest_ends_as_many_as_are_in_the_way_and_no_more():
     assert machine.state.executions["2"].ending == ""
     assert stages(machine)["3"] == Stage.SLOT, "the slot is free when the oldest has reported"
     end(machine, plan, "1", failed(code="cancelled"))
-    assert "execution 3 has taken its slot" in machine.finished["1"].error.message
+    assert machine.finished["1"].error.message == transcribed("3")
     assert active(machine) == {"2", "3"}
     begin(machine, plan, "4")
     assert machine.state.executions["2"].ending == "cancelled"
@@ -347,7 +348,7 @@ async def test_a_start_whose_key_cannot_be_computed_is_refused(tmp_path):
         for inputs in (None, of(None), of([1])):
             [answer] = await rig.engine.start([rig.request(inputs=inputs)])
             assert isinstance(answer, RequestInvalid), answer
-            assert "policy key" in answer.message
+            assert answer.message == transcribed()
 
 
 async def test_the_leader_sends_the_keys_of_a_start_along(tmp_path):
@@ -464,7 +465,7 @@ async def test_what_waits_for_a_slot_or_a_rate_says_so(tmp_path):
         why = await rig.engine.why(views[3].id)
         [reason] = why.reasons
         assert reason.code == "slot"
-        assert "2 of 2 with the key 'acme' are under way, and 1 step waits before it" in reason.text
+        assert reason.text == transcribed("2", "acme", "1")
         assert reason.detail == {"key": "acme", "max": 2, "held": 2, "ahead": 1}
         view = await rig.engine.get(views[3].id, steps=True)
         assert view.steps is not None

@@ -20,6 +20,7 @@ from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.queues.questions import ListQueues, PauseQueue
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
 from workflow.messages import StepPolicy
@@ -177,7 +178,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         await rig.engine.flush()
         assert [item.status for item in (await rig.engine.list()).items] == ["completed"]
         assert (await rig.engine.list(status="failed")).items == []
-        with pytest.raises(Conflict, match="is completed; only a failed one is retried"):
+        with pytest.raises(Conflict, check=transcribed("completed")):
             await rig.engine.operate(view.id, Retry())
         with pytest.raises(NotFound):
             await rig.engine.operate("0" * 26, Retry())
@@ -196,7 +197,7 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         await settle()
         assert [item.status for item in (await rig.engine.list()).items] == ["running"]
         assert (await rig.engine.list(status="failed")).items == []
-        with pytest.raises(Conflict, match="is live; only a failed one is retried"):
+        with pytest.raises(Conflict, check=transcribed()):
             await rig.engine.operate(view.id, Retry(), key="other")
         assert (await rig.engine.operate(view.id, Retry(), key="k")).status == "running"
         await rig.engine.flush()
@@ -242,11 +243,11 @@ async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
         rig.engine.leader.set_capacity("w1", 1)
         await settle()
         assert [task.segment for task in rig.workers.seen] == [1]
-        with pytest.raises(Conflict, match="step s1 runs at worker w1; only a step that waits or has failed"):
+        with pytest.raises(Conflict, check=transcribed("s1", "w1")):
             await rig.engine.operate(view.id, Skip("s1"))
-        with pytest.raises(NotFound, match="no step 'nope'"):
+        with pytest.raises(NotFound, check=transcribed("nope")):
             await rig.engine.operate(view.id, Skip("nope"))
-        with pytest.raises(Conflict, match="has not been reached"):
+        with pytest.raises(Conflict, check=transcribed()):
             await rig.engine.operate(view.id, Skip("s2"))
         steps = (await rig.engine.get(view.id, steps=True)).steps
         assert [step.status for step in steps] == ["skipped", "running", "pending"]
@@ -267,7 +268,7 @@ async def test_the_failed_step_of_a_failed_execution_is_skipped(tmp_path):
     behave, _ = failing_once(1)
     async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         view = await rig.run()
-        with pytest.raises(Conflict, match="failed at step s1; only that one can be skipped"):
+        with pytest.raises(Conflict, check=transcribed("s1")):
             await rig.engine.operate(view.id, Skip("s0"))
         await rig.engine.operate(view.id, Skip("s1", value=b"\x09"))
         again = await rig.engine.get(view.id, wait_s=5)
@@ -288,7 +289,7 @@ async def test_a_fork_runs_beside_its_origin(tmp_path):
         assert [step.status for step in ended.steps] == ["completed"] * 3
         assert (await rig.engine.get(view.id)).node_results["s0"] == b"\x01"
         assert (await rig.engine.operate(view.id, Fork(new_id, "s1"))).id == new_id  # a repetition
-        with pytest.raises(Conflict, match="has no step"):
+        with pytest.raises(Conflict, check=transcribed()):
             await rig.engine.operate(view.id, Fork("e" * 26, "nope"))
         with pytest.raises(NotFound):
             await rig.engine.operate("0" * 26, Fork("e" * 26, "s0"))
@@ -311,7 +312,7 @@ async def test_a_fork_under_a_clients_key_is_made_once(tmp_path):
         first = await rig.engine.operate(view.id, Fork("e" * 26, "s1"), key="k")
         again = await rig.engine.operate(view.id, Fork("f" * 26, "s1"), key="k")
         assert again.id == first.id
-        with pytest.raises(RequestInvalid, match="another request"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await rig.engine.operate(view.id, Fork("f" * 26, "s2"), key="k")
 
 
@@ -347,7 +348,7 @@ async def test_of_a_paused_queue_nothing_is_handed_out_and_of_others_all_is(tmp_
         assert queue.waiting_since == held.created_at
         [reason] = (await rig.engine.why(held.id)).reasons
         assert reason.code == "queue_paused"
-        assert reason.text.startswith("queue gpu is paused by ann since ")
+        assert reason.text == transcribed("gpu", "ann")
         assert reason.to_change == "thaiyyal-node queues resume gpu"
         await rig.engine.flush()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
@@ -360,7 +361,7 @@ async def test_of_a_paused_queue_nothing_is_handed_out_and_of_others_all_is(tmp_
         await engine_of(rig.engine).ask(PauseQueue("gpu", False))
         assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
         assert await engine_of(rig.engine).ask(ListQueues()) == []
-        with pytest.raises(Conflict, match="queue gpu is not paused"):
+        with pytest.raises(Conflict, check=transcribed("gpu")):
             await engine_of(rig.engine).ask(PauseQueue("gpu", False))
 
 

@@ -16,6 +16,7 @@ from node.coordinator.state.store.history import Wanted
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, put, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
 
@@ -109,7 +110,7 @@ def test_a_file_of_a_later_version_is_refused(tmp_path):
     connection = sqlite3.connect(tmp_path / "live.db")
     connection.execute("PRAGMA user_version=99")
     connection.close()
-    with pytest.raises(StoreDamaged, match="format 99"):
+    with pytest.raises(StoreDamaged, check=transcribed("99")):
         LiveStore(tmp_path / "live.db")
 
 
@@ -254,16 +255,16 @@ def test_a_busy_machine_does_not_make_cluster_time_late():
 
 
 @pytest.mark.parametrize(
-    ("damage", "text"),
+    "damage",
     [
-        (lambda p: {"segments": (*p.segments[1:],)}, "calls itself"),
-        (lambda p: {"step_ids": ()}, "names a step outside"),
-        (lambda p: {"bodies": ()}, "does not exist"),
+        lambda p: {"segments": (*p.segments[1:],)},
+        lambda p: {"step_ids": ()},
+        lambda p: {"bodies": ()},
     ],
 )
-def test_a_plan_that_contradicts_itself_is_refused(damage, text):
+def test_a_plan_that_contradicts_itself_is_refused(damage):
     plan = make_plan([Seg(body=1), Seg(scope=1), Seg(after=[0])])
-    with pytest.raises(ValueError, match=text):
+    with pytest.raises(ValueError, check=transcribed()):
         Program(msgspec.structs.replace(plan, **damage(plan)))
 
 

@@ -14,6 +14,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.levels import LEVEL
 from node.features.rules.state import PutRules
 from node.worker.means import Means
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running, settle
 from tests.waiting import until
@@ -73,7 +74,7 @@ async def test_a_python_step_waits_for_a_worker_with_walls_and_says_who_lacks_wh
         assert not rig.workers.seen
         [reason] = (await rig.engine.why(id)).reasons
         assert reason.code == "no_walls"
-        assert "w1: bwrap is not installed" in reason.text
+        assert reason.text == transcribed("w1", "bwrap")
         assert (await rig.run("http")).status == "completed"
         walled = add(rig, "w2")
         await settle()
@@ -103,7 +104,7 @@ async def test_what_waits_follows_the_first_rule_and_the_end_of_the_last_in_its_
 async def test_a_step_that_may_not_wait_fails_with_what_it_has_waited_for(tmp_path):
     async with without_walls(tmp_path) as rig:
         await put(rig, CONNECT)
-        assert "takes queue 'default' with walls" in (await rig.run("hurried")).error.message
+        assert (await rig.run("hurried")).error.message == transcribed("default")
 
 
 async def test_the_second_worker_of_a_slow_attempt_has_walls_too(tmp_path):

@@ -15,6 +15,7 @@ from node.coordinator.state.effects import Ready
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.members import Member
 from node.errors import NotFound
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
 from tests.unit.coordinator.rig import running
 from workflow import codec
@@ -61,10 +62,8 @@ async def test_a_step_behind_others_counts_them_by_priority(tmp_path):
         reason = await only(rig, await started(rig, priority=5))
         assert reason.code == "behind"
         assert (reason.detail["ahead_higher_priority"], reason.detail["ahead_same_priority"]) == (2, 1)
-        assert (
-            "behind 2 of higher priority and 1 of its own priority 5; 1 slot of 1 worker take" in reason.text
-        )
-        assert reason.to_change == "more slots or workers, or a higher priority"
+        assert reason.text == transcribed("2", "5", "1")
+        assert reason.to_change == transcribed()
 
 
 async def test_writes_that_had_their_turn_are_counted_once_whatever_their_priority(tmp_path):
@@ -76,11 +75,11 @@ async def test_writes_that_had_their_turn_are_counted_once_whatever_their_priori
             leader.dispatching.push(leader.scheduler.withdraw(key), again=True)
         reasons = [await only(rig, id) for id in ids]
         assert [reason.text.partition(";")[0] for reason in reasons] == [
-            "next in queue default (priority 1)",
-            "in queue default behind 1 granted write",
-            "in queue default behind 2 granted writes",
-            "in queue default behind 3 granted writes",
-            "in queue default behind 3 granted writes, 1 of higher priority and 0 of its own priority 5",
+            transcribed("1"),
+            transcribed("1"),
+            transcribed("2"),
+            transcribed("3"),
+            transcribed("3", "0", "5"),
         ]
         assert ["priority" in reason.to_change for reason in reasons] == [False, False, False, True, True]
 
@@ -90,9 +89,7 @@ async def test_the_next_one_waits_for_a_slot(tmp_path):
         await started(rig)
         reason = await only(rig, await started(rig))
         assert reason.code == "workers_full"
-        assert (
-            reason.text == "next in queue default (priority 5); 1 slot of 1 worker are busy with other steps"
-        )
+        assert reason.text == transcribed("5", "1")
 
 
 async def test_a_queue_without_a_worker_tells_who_would_take_it(tmp_path):
@@ -110,11 +107,8 @@ async def test_a_queue_without_a_worker_tells_who_would_take_it(tmp_path):
         rig.engine.leader.scheduler.workers["w1"].queues = frozenset({"other"})
         reason = await only(rig, await started(rig))
         assert reason.code == "no_worker"
-        assert reason.text.startswith(
-            "no live worker takes queue gpu with zone=a: 1 live worker takes something else; "
-            "of those that would take it 1 draining, 0 paused, 2 down; ready since "
-        )
-        assert reason.to_change.endswith("--role worker --queues gpu --labels zone=a")
+        assert reason.text == transcribed("gpu", "zone=a", "1", "0", "2")
+        assert reason.to_change == transcribed("--role", "--queues gpu --labels zone=a")
         assert reason.detail["workers_down"] == 2
 
 
@@ -126,8 +120,8 @@ async def test_workers_that_drain_and_workers_without_slots_are_told_apart(tmp_p
         rig.engine.replica.state.membership.members["w1"] = member
         reason = await only(rig, id)
         assert reason.code == "workers_draining"
-        assert reason.text.startswith("every live worker that takes queue default is draining (1); 0 down")
-        assert reason.to_change == "thaiyyal-node drain NODE --off, or start another worker"
+        assert reason.text == transcribed("(1)", "0")
+        assert reason.to_change == transcribed("--off")
 
 
 async def test_writes_above_the_window_say_so(tmp_path):
@@ -138,7 +132,7 @@ async def test_writes_above_the_window_say_so(tmp_path):
         await started(rig)
         reason = await only(rig, await started(rig))
         assert reason.code == "grant_window"
-        assert reason.text.startswith("1 writes of queue default run or may run")
+        assert reason.text == transcribed("1")
 
 
 async def test_a_retry_says_which_attempt_failed_how_and_when_the_next_is_due(tmp_path):
@@ -147,7 +141,7 @@ async def test_a_retry_says_which_attempt_failed_how_and_when_the_next_is_due(tm
         id = await started(rig)
         reason = await only(rig, id)
         assert reason.code == "retry"
-        assert reason.text.startswith("attempt 1 of 3 failed (no route); the next one is due at ")
+        assert reason.text == transcribed("3", "route")
         attempt = rig.engine.replica.state.executions[id].attempts[0]
         assert reason.until == attempt.due
 
@@ -223,11 +217,11 @@ async def test_loops_and_joins_and_steps_before(tmp_path):
     async with running(tmp_path, {"plan": plan}, behave=behave) as rig:
         id = await started(rig)
         found = [(r.step, r.path, r.code, r.text) for r in (await rig.engine.why(id)).reasons]
-        assert found[0] == ("s0", (), "loop", "0 of 5 items of the loop are done, 2 under way")
+        assert found[0] == ("s0", (), "loop", transcribed("0", "5", "2"))
         assert [f[:3] for f in found[1:3]] == [("s1", (0,), "running"), ("s1", (1,), "running")]
         assert found[3:] == [
-            ("s3", (), "join", "the join waits for step s0"),
-            ("s4", (), "steps_before", "waits for step s3"),
+            ("s3", (), "join", transcribed("s0")),
+            ("s4", (), "steps_before", transcribed("s3")),
         ]
 
 
@@ -248,7 +242,7 @@ async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
         await rig.engine.operate(id, Pause("ann", "month end"))
         await settle()
         why = await rig.engine.why(id)
-        assert why.text.startswith("paused by ann since ")
+        assert why.text == transcribed("ann")
         assert why.text.endswith(" ago (month end)")
         assert why.to_change == f"thaiyyal-node resume {id}"
         assert [reason.code for reason in why.reasons] == ["paused"]
@@ -259,7 +253,7 @@ async def test_a_cancelled_execution_says_at_which_worker_it_is_stopped(tmp_path
         id = await started(rig)
         await rig.engine.cancel(id)
         why = await rig.engine.why(id)
-        assert why.text == "cancelling: nothing more is started; it waits for 1 attempt at w1 to report"
+        assert why.text == transcribed("1", "w1")
         assert why.to_change == f"to end it without them: thaiyyal-node terminate {id}"
         assert [(reason.code, reason.detail) for reason in why.reasons] == [("stopping", {"worker": "w1"})]
 
@@ -274,7 +268,7 @@ async def test_a_take_over_says_who_has_still_to_report(tmp_path):
         rig.engine.leader._takeover = takeover
         reason = await only(rig, id)
         assert (reason.code, reason.detail) == ("take_over", {"awaited": ["n2", "n3"]})
-        assert reason.text.endswith("still to report: n2, n3")
+        assert reason.text == transcribed("n2, n3")
 
 
 async def test_what_is_on_the_way_to_the_log_is_told(tmp_path):
@@ -311,7 +305,7 @@ async def test_a_dead_letter_is_named_with_its_error_and_what_brings_it_back(tmp
         assert reason.code == "dead_letter"
         assert letter in reason.text
         assert "no route" in reason.text
-        assert reason.to_change == f"thaiyyal-node dead-letters redrive {letter}"
+        assert reason.to_change == transcribed(letter)
 
 
 async def test_what_has_ended_waits_for_nothing(tmp_path):

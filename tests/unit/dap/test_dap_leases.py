@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from cli.dap.leases import Leases, lease_s_max
+from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError, Unreachable
 
 CHARGE = ("charge", "")
@@ -66,7 +67,7 @@ async def test_one_that_somebody_has_removed_stays_so() -> None:
         await cluster.leases.keep()
     assert (cluster.ends, cluster.leases.leases[CHARGE].refusal) == (
         {},
-        "somebody has removed it in the cluster",
+        transcribed(),
     )
 
 
@@ -75,7 +76,7 @@ async def test_what_was_clicked_while_no_node_answered_is_done_when_one_does() -
     await cluster.leases.want([("ship", "")])
     cluster.is_up = False
     await cluster.leases.want([CHARGE])
-    assert cluster.leases.leases[CHARGE].refusal.startswith("not yet: no node answers")
+    assert cluster.leases.leases[CHARGE].refusal == transcribed("answers")
     with pytest.raises(Unreachable):
         await cluster.leases.keep()
     cluster.is_up = True

@@ -19,6 +19,7 @@ from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.state import State
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, order_bundle, saved, step
+from tests.transcripts import transcribed
 
 
 @contextmanager
@@ -44,14 +45,14 @@ def test_next_goes_over_loops_and_children_to_the_end_and_back_goes_the_same_way
         assert (e.variables("Step"), e.value("node.receipt")) == ({"status": '"completed"'}, '{"paid": 90}')
         assert walked(e, "stepBack", 6) == "receipt, deliver, book, total, each, each"
         assert e.go("continue") == "terminated"
-        assert "stepped along its recording" in e.said
+        assert e.said == transcribed()
 
 
 def test_rounds_and_children_are_frames_that_are_stepped_into_and_out_of(tmp_path: Path) -> None:
     with stepping(tmp_path, order_bundle()) as e:
         assert e.go("stepIn") == "price[0]"
         assert walked(e, "next", 3) == "discount[0], price[1], discount[1]"
-        assert [each["name"] for each in e.frames] == ["discount[1]", "each: round 1"]
+        assert [each["name"] for each in e.frames] == ["discount[1]", transcribed("each", "1")]
         assert e.variables("Step") == {"input": "30", "item": '{"price": 30, "count": 1}', "index": "1"}
         assert e.variables("node") == {"price": "30"}
         assert e.variables("inputs", "lines", frame=1, start=2, count=5) == {
@@ -71,7 +72,7 @@ def test_rounds_and_children_are_frames_that_are_stepped_into_and_out_of(tmp_pat
         for wrong, said in [("node.receipt", "has no result"), ("1 +", "."), ("secrets.KEY", "secrets")]:
             with pytest.raises(Failed, match=said):
                 e.value(wrong)
-        with pytest.raises(Failed, match="stand-ins is not replayed"):
+        with pytest.raises(Failed, check=transcribed()):
             e.set("node", "total", value="1")
 
 
@@ -99,16 +100,16 @@ def test_a_breakpoint_that_cannot_hold_says_why(tmp_path: Path) -> None:
             assert not mark["verified"]
             return mark["message"]
 
-        assert "no step in this line" in why(file, 1)
-        assert "has no step 'new'" in why(file, line_of(file, "new"))
-        assert "not in the replay" in why(other, line_of(other, "total"))
-        assert "step into the function" in why(tmp_path / "steps.py", 1)
-        assert "its condition: " in e.mark(file, "total", condition="1 +")[0]["message"]
+        assert why(file, 1) == transcribed()
+        assert why(file, line_of(file, "new")) == transcribed("new")
+        assert why(other, line_of(other, "total")) == transcribed()
+        assert why(tmp_path / "steps.py", 1) == transcribed()
+        assert e.mark(file, "total", condition="1 +")[0]["message"] == transcribed()
         e.mark(file, "book")
         assert e.go("continue") == "book"
         assert "path" not in e.frames[0]["source"], "the file is not what has run"
         file.write_text("{")
-        assert "order.json:1:2: not JSON" in why(file, 1)
+        assert why(file, 1) == transcribed("order.json:1:2")
 
 
 def test_an_editor_that_counts_from_0_and_names_files_by_uris_is_answered_so(tmp_path: Path) -> None:
@@ -204,4 +205,4 @@ def test_a_workflow_of_level_1_and_one_that_has_not_ended_have_their_stops(tmp_p
         assert (walked(e, "next", 2), e.variables("node")) == ("b, c", {"a": "2", "b": "3"})
     waits = flow("waits", [computing("a", "1"), step("paid", "wait_signal", name="paid")], "a paid")
     with stepping(tmp_path, bundle_of(waits, until_s=5)) as e:
-        assert (walked(e, "next", 2), e.variables("Step")) == ("paid, the end", {"status": '"not ended"'})
+        assert (walked(e, "next", 2), e.variables("Step")) == ("paid, the end", {"status": transcribed()})

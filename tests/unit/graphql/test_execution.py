@@ -24,6 +24,7 @@ from node.graphql import execution
 from node.graphql.failures import Failure
 from node.graphql.fields import TYPE, Asking
 from node.graphql.messages import News, Reply, Request
+from tests.transcripts import transcribed
 from tests.unit.graphql.rig import documents, made_up, problem, query_of, reply_of, run
 from tests.unit.graphql.schema_file import schema
 
@@ -107,7 +108,7 @@ def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
     assert ran.data["executions"]["nodes"][149] == {"id": "x149", "finalOutput": None}
     assert [len(ran.errors), ran.errors[-1]["message"]] == [
         101,
-        "50 more errors are not told (limit: errors_max=100)",
+        transcribed("50", "errors_max=100"),
     ]
 
 

@@ -6,6 +6,7 @@ import pytest
 from graphql import get_introspection_query
 
 from node.graphql import limits
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.graphql.rig import run
 
 
@@ -87,7 +88,7 @@ def test_the_cost_is_the_first_of_lists_in_lists_multiplied(selection: str, cost
 def test_a_variable_cannot_bring_the_cost_over_its_limit_or_below_zero() -> None:
     text = "query($n: Int) { executions(first: $n) { nodes { id } } values(first: 9000) { nodes { key } } }"
     assert run(text, variables={"n": 1001}).errors[0]["extensions"]["limit"] == "cost_max"
-    assert "cannot be below 0" in run(text, variables={"n": -5}).errors[0]["message"]
+    assert run(text, variables={"n": -5}).errors[0]["message"] == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -191,25 +192,31 @@ def test_an_answer_that_grows_over_a_limit_is_given_up(limit: str, monkeypatch) 
 @pytest.mark.parametrize(
     ("text", "variables", "words"),
     [
-        ("", None, "Syntax Error"),
-        ("{ whoAmI { role }", None, "Syntax Error"),
-        ("{ whoAmI { rol } }", None, "Did you mean 'role'"),
-        ("{ whoAmI {} }", None, "Syntax Error"),
-        (deep_by_fragments(170), None, "cannot be checked"),
-        ("type A { b: Int }", None, "not executable"),
-        ("query A { __typename } query B { __typename }", None, "several operations"),
-        ("query($n: Int!) { executions(first: $n) { nodes { id } } }", {}, "$n"),
-        ("query($n: Int) { executions(first: $n) { nodes { id } } }", {"n": 1 << 31}, "32-bit"),
-        ('mutation { deleteValue(key: "k", ifRevision: 1.5) }', None, "whole number"),
-        ('mutation { putValue(key: "k", value: [1e999]) { key } }', None, "too big"),
-        ("{ executions(since: 5) { nodes { id } } }", None, "a time or a date is a text"),
-        ("query($b: Boolean = true) { whoAmI @skip(if: $b) { role } }", {"b": None}, "null"),
-        ("subscription { a: changes { cursor } b: changes { cursor } }", None, "only one top level field"),
+        ("", None, transcribed("Syntax Error")),
+        ("{ whoAmI { role }", None, transcribed("Syntax Error")),
+        ("{ whoAmI { rol } }", None, transcribed("role")),
+        ("{ whoAmI {} }", None, transcribed("Syntax Error")),
+        (deep_by_fragments(170), None, transcribed()),
+        ("type A { b: Int }", None, transcribed("executable")),
+        ("query A { __typename } query B { __typename }", None, transcribed()),
+        ("query($n: Int!) { executions(first: $n) { nodes { id } } }", {}, transcribed("$n")),
+        ("query($n: Int) { executions(first: $n) { nodes { id } } }", {"n": 1 << 31}, transcribed("32-bit")),
+        ('mutation { deleteValue(key: "k", ifRevision: 1.5) }', None, transcribed()),
+        ('mutation { putValue(key: "k", value: [1e999]) { key } }', None, transcribed()),
+        ("{ executions(since: 5) { nodes { id } } }", None, transcribed()),
+        ("query($b: Boolean = true) { whoAmI @skip(if: $b) { role } }", {"b": None}, transcribed("null")),
+        (
+            "subscription { a: changes { cursor } b: changes { cursor } }",
+            None,
+            transcribed("only one top level field"),
+        ),
     ],
 )
-def test_what_is_wrong_with_a_document_is_named_and_nothing_runs(text: str, variables, words: str) -> None:
+def test_what_is_wrong_with_a_document_is_named_and_nothing_runs(
+    text: str, variables, words: Transcribed
+) -> None:
     ran = run(text, variables=variables)
     assert not ran.asks
-    assert words in ran.errors[0]["message"]
+    assert ran.errors[0]["message"] == words
     assert ran.errors[0]["extensions"]["code"] == "document_invalid"
     assert ran.errors[0]["extensions"]["request_id"] == "r1"

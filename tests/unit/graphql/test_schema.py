@@ -23,6 +23,7 @@ from node.graphql import names
 from node.graphql.federation import text_of
 from node.graphql.paging import PAGED
 from node.graphql.schema import schema_of
+from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import PATH, ROOT, openapi, schema
 
 OPERATIONS = {
@@ -268,5 +269,5 @@ def test_two_things_of_one_name_are_refused() -> None:
     document["paths"]["/v1/more"] = {
         "get": {**document["paths"]["/v1/cluster"]["get"], "operationId": "listCluster"}
     }
-    with pytest.raises(ValueError, match="two operations would be the field cluster"):
+    with pytest.raises(ValueError, check=transcribed("cluster")):
         schema_of(document)

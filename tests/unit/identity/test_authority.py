@@ -23,6 +23,7 @@ from node.identity.authority import (
     read_certificate,
 )
 from node.identity.node_roles import NodeRole
+from tests.transcripts import transcribed
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -79,7 +80,7 @@ def test_a_stored_authority_signs_for_the_same_cluster(authority: Authority):
 
 def test_another_clusters_key_is_no_key_of_this_authority(authority: Authority):
     other = Authority.found("c2", now=NOW)
-    with pytest.raises(AuthorityInvalid, match="not the key of the cluster's CA"):
+    with pytest.raises(AuthorityInvalid, check=transcribed()):
         Authority.from_pem(authority.ca_cert, other.key_pem())
 
 
@@ -113,7 +114,7 @@ def test_requests_that_cannot_be_signed_are_refused(authority: Authority):
 @pytest.mark.parametrize("node_id", ["", " n1", "n1\n", "a/b", "../x", "ü", "x" * 65, ".", "-x"])
 def test_ids_that_no_certificate_should_carry_are_refused(authority: Authority, node_id: str):
     _, csr = make_key_and_csr("n7")
-    with pytest.raises(RequestInvalid, match="no node id"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         authority.sign(csr, node_id)
 
 
@@ -134,7 +135,7 @@ def test_a_fingerprint_is_of_exactly_one_certificate(authority: Authority):
     digest = hashes.Hash(hashes.SHA256())
     digest.update(der)
     assert fingerprint(authority.ca_cert) == digest.finalize()
-    with pytest.raises(ValueError, match="2 certificates"):
+    with pytest.raises(ValueError, check=transcribed("2")):
         fingerprint(authority.ca_cert * 2)
 
 

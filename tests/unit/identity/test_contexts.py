@@ -17,6 +17,7 @@ from node.identity.contexts import (
     server_context,
 )
 from node.identity.identity import Identity, found_cluster
+from tests.transcripts import transcribed
 from tests.unit.identity.certificates import client_view, handshake, member
 
 Cluster = tuple[Path, Identity]
@@ -42,13 +43,13 @@ def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: Iden
         handshake(trusting, server_context(cluster[1]))
     seen = explain_tls_error(client_view(trusting, server_context(cluster[1])), "a:1")
     assert seen is not None
-    assert "another cluster" in seen
+    assert seen == transcribed()
 
 
 def test_a_server_of_another_cluster_is_refused(cluster: Cluster, stranger: Identity):
     with pytest.raises(ssl.SSLCertVerificationError) as refused:
         handshake(client_context(cluster[1]), server_context(stranger))
-    assert "the node at a:1 belongs to another cluster" in str(explain_tls_error(refused.value, "a:1"))
+    assert str(explain_tls_error(refused.value, "a:1")) == transcribed("a:1")
 
 
 def test_a_caller_without_a_certificate_gets_in_only_as_nobody(cluster: Cluster):
@@ -81,8 +82,7 @@ def test_a_server_whose_certificate_has_expired_is_refused(cluster: Cluster, joi
         handshake(client, server_context(expired))
     explained = explain_tls_error(refused.value, "a:1")
     assert explained is not None
-    assert "the certificate of the node at a:1 has expired" in explained
-    assert "joins with a token" in explained
+    assert explained == transcribed("a:1")
 
 
 def test_a_client_whose_certificate_has_expired_is_refused_and_hears_why(cluster: Cluster):
@@ -91,7 +91,7 @@ def test_a_client_whose_certificate_has_expired_is_refused_and_hears_why(cluster
         handshake(client_context(expired), server_context(cluster[1]))
     explained = explain_tls_error(client_view(client_context(expired), server_context(cluster[1])), "a:1")
     assert explained is not None
-    assert "refuses this node's certificate: it has expired" in explained
+    assert explained == transcribed()
 
 
 def test_a_certificate_of_the_future_is_refused_with_a_word_about_clocks(cluster: Cluster):

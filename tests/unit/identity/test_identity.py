@@ -26,6 +26,7 @@ from node.identity.identity import (
     store_ca_key,
     store_identity,
 )
+from tests.transcripts import transcribed
 from tests.unit.identity.certificates import member
 
 Cluster = tuple[Path, Identity]
@@ -77,7 +78,7 @@ def test_two_clusters_have_nothing_in_common(cluster: Cluster, tmp_path: Path):
 
 def test_the_identity_of_another_node_is_not_taken_over(tmp_path: Path):
     found_cluster(tmp_path, node_id="n1")
-    with pytest.raises(IdentityDamaged, match=r"of node n1, .* of node n2"):
+    with pytest.raises(IdentityDamaged, check=transcribed("n1", "n2")):
         found_cluster(tmp_path, node_id="n2")
 
 
@@ -254,7 +255,7 @@ def test_a_ca_key_of_another_cluster_is_not_stored(cluster: Cluster, tmp_path: P
 def test_a_damaged_ca_key_is_said_to_be_so(cluster: Cluster, tmp_path: Path):
     shutil.copytree(cluster[0] / "security", tmp_path / "security")
     (tmp_path / "security" / "ca.key").write_bytes(b"nonsense")
-    with pytest.raises(IdentityDamaged, match=r"ca\.key is damaged"):
+    with pytest.raises(IdentityDamaged, check=transcribed("ca.key")):
         load_ca_key(tmp_path)
 
 

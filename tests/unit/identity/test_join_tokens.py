@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.identity.join_tokens import JoinToken, TokenInvalid, parse, secret_hash
+from tests.transcripts import Transcribed, transcribed
 
 TOKEN = JoinToken(bytes(range(32)), b"s" * 32)
 
@@ -41,22 +42,22 @@ def test_any_other_text_is_refused(text: str):
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("", "empty"),
-        ("hello", "tnj1-"),
-        ("tnj2" + TOKEN.text[4:], "tnj1-"),
-        (TOKEN.text.replace("-", "", 1), "tnj1-"),
-        ("tnj1-" + "a" * 50 + "-" + TOKEN.text.rsplit("-")[-1], "middle part"),
-        ("tnj1-" + "1" * 52 + "-" + TOKEN.text.rsplit("-")[-1], "middle part"),
-        (TOKEN.text[:-1], "last part"),
-        (TOKEN.text[:-1] + "b", "last part"),  # the last character carries few bits; others mean nothing
-        (TOKEN.text.rsplit("-", 1)[0] + "-aaaa", "last part"),
-        ("x" * 10_000, "tnj1-"),
+        ("", transcribed()),
+        ("hello", transcribed("tnj1-")),
+        ("tnj2" + TOKEN.text[4:], transcribed("tnj1-")),
+        (TOKEN.text.replace("-", "", 1), transcribed("tnj1-")),
+        ("tnj1-" + "a" * 50 + "-" + TOKEN.text.rsplit("-")[-1], transcribed()),
+        ("tnj1-" + "1" * 52 + "-" + TOKEN.text.rsplit("-")[-1], transcribed()),
+        (TOKEN.text[:-1], transcribed()),
+        (TOKEN.text[:-1] + "b", transcribed()),  # the last character carries few bits; others mean nothing
+        (TOKEN.text.rsplit("-", 1)[0] + "-aaaa", transcribed()),
+        ("x" * 10_000, transcribed("tnj1-")),
     ],
 )
-def test_the_refusal_says_what_is_wrong_and_never_the_secret(text: str, says: str):
+def test_the_refusal_says_what_is_wrong_and_never_the_secret(text: str, says: Transcribed):
     with pytest.raises(TokenInvalid) as refused:
         parse(text)
-    assert says in str(refused.value)
+    assert str(refused.value) == says
     assert TOKEN.text.rsplit("-", 1)[1][:10] not in str(refused.value)
 
 

@@ -11,6 +11,7 @@ from node.identity.authority import Authority, make_key_and_csr
 from node.identity.contexts import client_context, peer_node_id
 from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_ca_key
 from node.identity.keeper import IdentityKeeper
+from tests.transcripts import transcribed
 from tests.unit.identity.certificates import handshake
 
 
@@ -63,7 +64,7 @@ async def test_new_connections_use_the_new_certificate_and_the_new_ca_and_old_on
 async def test_parts_that_do_not_belong_together_change_nothing(tmp_path: Path) -> None:
     first = found_cluster(tmp_path, node_id="n1")
     keeper = IdentityKeeper(tmp_path, first)
-    with pytest.raises(ValueError, match="not signed by"):
+    with pytest.raises(ValueError, check=transcribed()):
         await keeper.change(lambda now: replace(now, ca_cert=Authority.found("c").ca_cert))
     assert keeper.identity == load_identity(tmp_path) == first
 

@@ -15,6 +15,7 @@ from node.identity.master_keys import (
     parse_keys,
     read_master_keys,
 )
+from tests.transcripts import Transcribed, transcribed
 
 A, B = b"a" * 32, b"b" * 32
 
@@ -24,7 +25,7 @@ def test_a_name_opens_what_was_sealed_for_it_alone() -> None:
     wrapped = keys.wrap("shop/secret/TOKEN", b"value", b"n" * 12)
     assert b"value" not in wrapped
     assert keys.unwrap("shop/secret/TOKEN", wrapped) == b"value"
-    with pytest.raises(MasterKeyInvalid, match="damaged or changed"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed()):
         keys.unwrap("other/secret/TOKEN", wrapped)
 
 
@@ -55,26 +56,26 @@ def test_a_file_a_variable_and_a_command_give_the_same(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("", "no key in it"),
-        ("# none\n", "no key in it"),
-        ("c2hvcnQ=", "line 1 is no key"),
-        ("\n!!", "line 2"),
+        ("", transcribed()),
+        ("# none\n", transcribed()),
+        ("c2hvcnQ=", transcribed("1")),
+        ("\n!!", transcribed("line 2")),
     ],
 )
-def test_what_is_no_key_is_refused_without_being_shown(text: str, why: str) -> None:
-    with pytest.raises(MasterKeyInvalid, match=why) as refused:
+def test_what_is_no_key_is_refused_without_being_shown(text: str, why: Transcribed) -> None:
+    with pytest.raises(MasterKeyInvalid, check=why) as refused:
         parse_keys(text)
     assert "c2hvcnQ" not in str(refused.value)
 
 
 def test_trouble_of_a_source_is_named(tmp_path: Path) -> None:
-    with pytest.raises(MasterKeyInvalid, match=r"gone cannot be read: No such file"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed("gone", "No such")):
         read_master_keys(file=tmp_path / "gone", command=None, environment={})
     command = f"{sys.executable} -c \"import sys; print('no access', file=sys.stderr); sys.exit(3)\""
-    with pytest.raises(MasterKeyInvalid, match=r"ended with status 3: no access"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed("3", "access")):
         read_master_keys(file=None, command=command, environment={})
-    with pytest.raises(MasterKeyInvalid, match=r"cannot be run"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed()):
         read_master_keys(file=None, command="/no/such/program", environment={})
-    with pytest.raises(MasterKeyInvalid, match=r"both give master keys"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed()):
         read_master_keys(file=tmp_path, command=None, environment={VARIABLE: "x"})
     assert new_key_text(A) not in repr(parse_keys(new_key_text(A)))

@@ -12,6 +12,7 @@ from node.links import Calls, LinkClass
 from node.worker import session
 from node.worker.session import TaskPort
 from raft import messages as raft
+from tests.transcripts import transcribed
 from tests.unit.links.rig import End, mesh
 from tests.waiting import until
 
@@ -86,11 +87,11 @@ async def test_a_worker_gets_no_raft_link_however_often_it_asks() -> None:
         worker.mesh.set_address("a", voter.address)
         worker.mesh.want("a", LinkClass.RAFT)
         await until(lambda: voter.mesh.stats().hellos_refused >= 2)
-        assert "lets no worker have raft links" in worker.status("a").last_error
+        assert worker.status("a").last_error == transcribed("raft")
         voter.mesh.set_address("w", worker.address)  # nor does a voter call a worker for one
         voter.mesh.want("w", LinkClass.RAFT)
         await until(lambda: voter.status("w").last_error)
-        assert "is a worker, and has no raft links" in voter.status("w").last_error
+        assert voter.status("w").last_error == transcribed("worker", "raft")
         assert voter.heard == worker.heard == []
     finally:
         await worker.mesh.close()
@@ -115,7 +116,7 @@ async def test_a_worker_is_not_answered_what_only_voters_may_ask_nor_what_has_no
     try:
         worker.set_address("a", f"127.0.0.1:{await voter.listen('127.0.0.1', 0)}")
         for method in ("join.ca_key", "of.tomorrow"):
-            with pytest.raises(RequestInvalid, match=f"does not answer {method} to a worker") as refused:
+            with pytest.raises(RequestInvalid, check=transcribed(method, "worker")) as refused:
                 await asking.call("a", method, b"", timeout_s=5)
             assert refused.value.detail_code == "role_forbidden"
         assert asked == []

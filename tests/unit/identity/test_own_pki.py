@@ -18,6 +18,7 @@ from node.identity.contexts import peer_name
 from node.identity.identity import found_cluster, load_identity
 from node.identity.keeper import IdentityKeeper
 from node.identity.own_pki import OwnPki, OwnPkiInvalid, follow_files, write_request
+from tests.transcripts import transcribed
 from tests.unit.identity.certificates import handshake
 from tests.waiting import until
 
@@ -97,7 +98,7 @@ def test_two_nodes_of_one_pki_know_each_other_and_their_roles(pki: Pki, tmp_path
 
 def test_files_that_do_not_fit_are_refused_with_the_way_to_others(pki: Pki, tmp_path: Path) -> None:
     own = pki.certify(tmp_path / "files", "n1")
-    with pytest.raises(OwnPkiInvalid, match=r"belongs to node n1, not to n9.*cert request"):
+    with pytest.raises(OwnPkiInvalid, check=transcribed("n1", "n9")):
         found_cluster(tmp_path / "n9", node_id="n9", certified=own.applied_to)
     own.ca.write_bytes(Pki().root)
     with pytest.raises(OwnPkiInvalid, match=r"(?i)certificate verify failed"):

@@ -10,6 +10,7 @@ import pytest
 import uvloop
 
 from node.links import LinkClass
+from tests.transcripts import transcribed
 from tests.unit.links.rig import ends, quick
 from tests.waiting import until
 
@@ -43,7 +44,7 @@ async def test_a_machine_that_takes_no_connection_is_dialled_as_often_as_ever() 
             a.mesh.set_address("b", f"127.0.0.1:{full.getsockname()[1]}")
             a.mesh.want("b", TASK)
             await until(lambda: a.status("b").dials >= 4)
-            assert a.status("b").last_error.endswith("does not answer within 0.1 s")
+            assert a.status("b").last_error == transcribed("0.1 s")
 
 
 async def test_a_machine_that_takes_the_connection_and_says_nothing_is_named_with_the_longer_time() -> None:
@@ -52,7 +53,7 @@ async def test_a_machine_that_takes_the_connection_and_says_nothing_is_named_wit
             a.mesh.set_address("b", f"127.0.0.1:{silent.getsockname()[1]}")
             a.mesh.want("b", TASK)
             await until(lambda: a.status("b").dials >= 3)
-            assert a.status("b").last_error.endswith("does not answer within 0.3 s")
+            assert a.status("b").last_error == transcribed("0.3 s")
 
 
 async def test_a_new_address_does_not_wait_for_the_long_dial_of_the_old_one() -> None:

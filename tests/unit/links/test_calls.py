@@ -22,6 +22,7 @@ from node.errors import (
 from node.failure import Failure, error_of, failure_of
 from node.links import Calls, LinkClass, LinkSettings
 from node.links.call_messages import Answer, Chunk, encode
+from tests.transcripts import transcribed
 from tests.unit.links.rig import mesh, quick
 from tests.waiting import until
 
@@ -108,9 +109,9 @@ async def test_a_payload_over_the_bound_is_refused_at_both_sides() -> None:
         at_bound = bytes((1 << 20) - 1024)
         with pytest.raises(TooLarge):
             await pair.a.call("b", "echo", at_bound + b".", timeout_s=5)
-        with pytest.raises(TooLarge, match="answer to echo"):
+        with pytest.raises(TooLarge, check=transcribed("echo")):
             await pair.a.call("b", "echo", at_bound, timeout_s=5)  # the answer is longer than the question
-        with pytest.raises(TooLarge, match="answer to long"):
+        with pytest.raises(TooLarge, check=transcribed()):
             await pair.a.call("b", "long", b"", timeout_s=5)
 
 
@@ -196,15 +197,13 @@ async def test_any_other_exception_of_a_handler_is_an_internal_error_without_its
 
 async def test_an_unknown_method_is_definitely_unavailable_and_says_to_upgrade() -> None:
     async with Pair() as pair:
-        with pytest.raises(
-            Unavailable, match=r"node b \(version 1.0\) does not know engine.start; upgrade it"
-        ):
+        with pytest.raises(Unavailable, check=transcribed("b", "1.0", "engine.start")):
             await pair.a.call("b", "engine.start", b"", timeout_s=5)
 
 
 async def test_a_call_to_an_unknown_node_is_definitely_unavailable() -> None:
     async with Pair() as pair:
-        with pytest.raises(Unavailable, match="node z: its address is not known"):
+        with pytest.raises(Unavailable, check=transcribed("z")):
             await pair.a.call("z", "echo", b"", timeout_s=0.05)
 
 
@@ -226,7 +225,7 @@ async def test_a_call_to_itself_runs_the_handler_and_raises_as_it_does() -> None
         with pytest.raises(OutcomeUnknown):
             await pair.a.call("a", "hang", b"", timeout_s=0.02)
         assert hanging.cancelled.is_set()
-        with pytest.raises(Unavailable, match="does not know"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await pair.a.call("a", "nothing", b"", timeout_s=1)
 
 
@@ -235,7 +234,7 @@ async def test_a_call_without_an_answer_in_time_is_unknown_and_its_handler_is_ca
         pair.b.serve("hang", hanging := Hanging())
         pair.b.serve("echo", echo)
         await pair.a.call("b", "echo", b"", timeout_s=5)
-        with pytest.raises(OutcomeUnknown, match=r"did not answer hang within 0.05 s"):
+        with pytest.raises(OutcomeUnknown, check=transcribed("hang", "0.05 s")):
             await pair.a.call("b", "hang", b"", timeout_s=0.05)
         await asyncio.wait_for(hanging.cancelled.wait(), 5)
         await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)
@@ -259,7 +258,7 @@ async def test_a_link_that_breaks_under_a_call_leaves_its_outcome_unknown_and_ca
         calling = asyncio.create_task(pair.a.call("b", "hang", b"", timeout_s=None))
         await hanging.started.wait()
         pair.cut()
-        with pytest.raises(OutcomeUnknown, match=r"broke .*removed.* before it answered hang"):
+        with pytest.raises(OutcomeUnknown, check=transcribed("hang")):
             await asyncio.wait_for(calling, 5)
         await asyncio.wait_for(hanging.cancelled.wait(), 5)
         with pytest.raises(Unavailable):
@@ -342,7 +341,7 @@ async def test_an_error_in_the_middle_of_a_stream_comes_after_the_chunks_before_
                 heard.append(chunk)
         assert heard == [b"1", b"2"]
         assert caught.value.retry_after_s == 3
-        with pytest.raises(Unavailable, match="does not know nothing"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await anext(pair.a.stream("b", "nothing", b""))
 
 
@@ -400,9 +399,9 @@ async def test_closing_ends_what_waits_and_what_is_served() -> None:
         calling = asyncio.create_task(pair.a.call("b", "hang", b"", timeout_s=None))
         await hanging.started.wait()
         await pair.a.close()
-        with pytest.raises(OutcomeUnknown, match="this node stopped"):
+        with pytest.raises(OutcomeUnknown, check=transcribed()):
             await calling
-        with pytest.raises(Unavailable, match="stopping"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await pair.a.call("b", "hang", b"", timeout_s=None)
         await pair.b.close()
         assert hanging.cancelled.is_set()
@@ -421,7 +420,7 @@ async def test_a_stream_that_ignores_its_window_is_cut_off() -> None:
         (call_id,) = pair.a._calling
         for _ in range(20):
             pair.b_mesh.send("a", LinkClass.API, encode(Chunk(call_id, b"more")))
-        with pytest.raises(Unavailable, match="sent more of one than it was allowed to"):
+        with pytest.raises(Unavailable, check=transcribed()):
             async for _ in chunks:
                 pass
         await until(lambda: pair.b.stats().served_now == 0, timeout_s=5)

@@ -10,6 +10,7 @@ import pytest
 from node.errors import Unavailable
 from node.links import Calls, LinkClass
 from node.links.door import Door
+from tests.transcripts import transcribed
 from tests.unit.links.rig import ends, mesh
 from tests.waiting import until
 
@@ -39,7 +40,7 @@ def test_before_a_leader_is_heard_only_voters_get_in_and_only_for_the_log() -> N
     shut.begin()
     clock.now += 4.9
     assert lets_in(shut, "a", "b", "x") == [("a", "raft")]
-    assert "does not know yet who is a member" in shut.keeps_out("b", TASK)
+    assert shut.keeps_out("b", TASK) == transcribed()
 
 
 def test_once_a_leader_is_heard_the_list_of_removed_nodes_decides_alone() -> None:
@@ -130,7 +131,7 @@ async def test_over_a_link_that_it_has_dialled_a_shut_node_answers_no_questions(
         shut.set_address("a", f"127.0.0.1:{await asker.listen('127.0.0.1', 0)}")
         shut.want("a", API)
         await until(lambda: asker.is_up("b", API))
-        with pytest.raises(Unavailable, match="b has just started, and does not know yet who is a member"):
+        with pytest.raises(Unavailable, check=transcribed("b")):
             await calls.call("b", "plan", b"x", timeout_s=5)
         opened.open()
         assert await calls.call("b", "plan", b"x", timeout_s=5) == b"x"

@@ -21,6 +21,7 @@ from node.links import LinkClass, Mesh, wire
 from node.links.hello import Hello, decode_refusal
 from node.links.link import DialledSocket
 from node.links.settings import LinkSettings
+from tests.transcripts import transcribed
 from tests.unit.links.rig import CLUSTER, End, contexts, ends, mesh, quick
 from tests.waiting import until
 
@@ -159,7 +160,7 @@ async def test_links_are_neither_dialled_nor_accepted_before_their_frames_are_ta
         assert a.mesh.stats().dials == 0
         raft_a = End(a.mesh, LinkClass.RAFT)
         await until(lambda: a.mesh.stats().dials_failed)
-        assert raft_a.status("b").last_error == f"node b at {b.address} serves no raft links (now)"
+        assert raft_a.status("b").last_error == transcribed("b", b.address, "raft")
         End(b.mesh, LinkClass.RAFT)
         await until(lambda: raft_a.heard == [("up", "b")], timeout_s=5)
         with pytest.raises(RuntimeError):
@@ -263,7 +264,7 @@ async def test_a_node_that_closes_says_so() -> None:
         await until(lambda: a.heard)
         await b.mesh.close()
         await until(lambda: len(a.heard) == 2)
-        assert a.heard[1] == ("down", "b", "the other side closed it: this node closes")
+        assert a.heard[1] == ("down", "b", transcribed())
         await until(lambda: "cannot be reached" in a.status("b").last_error)
 
 
@@ -302,7 +303,7 @@ async def test_a_peer_that_lost_its_end_is_not_kept_out_by_the_others_belief() -
         b.mesh._down(zombie, "lost")
         b.mesh.want("a", TASK)
         await until(lambda: len(b.heard) == 3)
-        assert a.heard[1] == ("down", "b", "replaced: the other side dialled anew")
+        assert a.heard[1] == ("down", "b", transcribed())
         del zombie.lower, zombie._socket.abort
 
 
@@ -316,7 +317,7 @@ async def test_a_peer_that_does_not_answer_is_taken_for_gone() -> None:
         deaf.tick = lambda now: None  # type: ignore[method-assign]
         await until(lambda: len(a.heard) >= 2, timeout_s=5)
         assert a.heard[1][:2] == ("down", "b")
-        assert a.heard[1][2].startswith("no answer for 0.")
+        assert a.heard[1][2] == transcribed("0")
 
 
 async def test_a_link_without_traffic_stays_and_knows_its_round_trip_time() -> None:
@@ -436,24 +437,18 @@ async def strangers(a: Mesh, b: Mesh):
 
 async def test_another_node_at_the_address_is_named(tls: bool) -> None:
     async with strangers(mesh("a", tls=tls), mesh("c", tls=tls)) as (a, c):
-        assert await last_error(a, c) == f"node c answers at {c.address}, b was expected"
+        assert await last_error(a, c) == transcribed("c", c.address, "b")
 
 
 async def test_a_node_of_another_cluster_is_refused() -> None:
     async with strangers(mesh("a"), mesh("b", cluster_id="other")) as (a, b):
-        assert (
-            await last_error(a, b)
-            == f"node b at {b.address} belongs to another cluster (other, not {CLUSTER})"
-        )
+        assert await last_error(a, b) == transcribed("b", b.address, "other", CLUSTER)
         assert b.mesh.stats().hellos_refused == 1
 
 
 async def test_with_tls_another_cluster_is_known_by_its_certificate() -> None:
     async with strangers(mesh("a", tls=True), mesh("b", tls=True, cluster_id="other")) as (a, b):
-        assert (
-            await last_error(a, b)
-            == f"{b.address} belongs to another cluster: its certificate is not of our authority"
-        )
+        assert await last_error(a, b) == transcribed(b.address)
 
 
 async def silent_connection_is_closed() -> None:
@@ -507,7 +502,7 @@ async def test_a_copy_of_this_node_is_told_apart() -> None:
         a.mesh.set_address("b", copy.address)
         a.mesh.want("b", TASK)
         await until(lambda: a.mesh.stats().dials_failed)
-        assert a.status("b").last_error == f"node a answers at {copy.address}, b was expected"
+        assert a.status("b").last_error == transcribed(copy.address, "b")
 
 
 async def test_a_certificate_of_another_node_does_not_pass() -> None:
@@ -516,9 +511,7 @@ async def test_a_certificate_of_another_node_does_not_pass() -> None:
         node_id="a", cluster_id=CLUSTER, version="1.0", server_tls=server, client_tls=client, settings=quick()
     )
     async with strangers(liar, mesh("b", tls=True)) as (a, b):
-        assert await last_error(a, b) == (
-            f"node b at {b.address} does not believe that we are a: the certificate names m"
-        )
+        assert await last_error(a, b) == (transcribed("b", b.address, "m"))
 
 
 async def test_a_node_that_answers_under_a_name_that_its_certificate_does_not_bear_is_not_believed() -> None:
@@ -527,7 +520,7 @@ async def test_a_node_that_answers_under_a_name_that_its_certificate_does_not_be
         node_id="b", cluster_id=CLUSTER, version="1.0", server_tls=server, client_tls=client, settings=quick()
     )
     async with strangers(mesh("a", tls=True), liar) as (a, b):
-        assert await last_error(a, b) == f"node m answers at {b.address}, b was expected"
+        assert await last_error(a, b) == transcribed("m", b.address, "b")
         assert b.heard == []
 
 
@@ -641,7 +634,7 @@ async def test_an_unknown_class_is_refused() -> None:
         await websocket.send_bytes(hello(cls="payload"))
         answer = (await websocket.receive()).data
         assert answer[0] == wire.REFUSAL
-        assert decode_refusal(answer[1:]).text == "does not know payload links: upgrade it"
+        assert decode_refusal(answer[1:]).text == transcribed()
 
 
 async def test_unknown_kinds_of_messages_are_counted_and_ignored() -> None:
@@ -681,7 +674,7 @@ async def test_pieces_beyond_the_bound_close_the_link() -> None:
         for _ in range(5):
             await websocket.send_bytes(bytes((wire.PIECE,)) + bytes(256 * 1024))
         await until(lambda: len(b.heard) == 2)
-        assert b.heard[1][2] == "the other side sent garbage: a frame of more than 1048576 bytes"
+        assert b.heard[1][2] == transcribed("1048576")
 
 
 async def test_a_message_over_the_websockets_bound_closes_the_link() -> None:
@@ -702,10 +695,7 @@ async def test_a_port_that_is_no_cluster_port_is_told() -> None:
             a.mesh.set_address("b", f"127.0.0.1:{site.port}")
             a.mesh.want("b", TASK)
             await until(lambda: a.mesh.stats().dials_failed)
-            assert (
-                a.status("b").last_error
-                == f"127.0.0.1:{site.port} answered 404: it is no cluster port, or overloaded"
-            )
+            assert a.status("b").last_error == transcribed("127.0.0.1", site.port, "404")
             a.mesh.set_address("b", "not an address")
             await until(lambda: "not an address" in a.status("b").last_error)
     finally:
@@ -724,7 +714,7 @@ async def test_routes_of_others_are_served_and_know_their_caller(tls: bool) -> N
     async with strangers(mesh("a", tls=tls), b) as (a, end):
         answer = await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=10)
         assert answer == (b"a" if tls else b"None")
-        with pytest.raises(Unavailable, match="more than 0 bytes"):
+        with pytest.raises(Unavailable, check=transcribed("0")):
             await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=0)
         with pytest.raises(Unavailable, match="404"):
             await a.mesh.client.ask(end.address, "/cluster/nothing", b"", answer_bytes_max=10)
@@ -780,5 +770,5 @@ async def test_a_port_in_use_is_an_oserror_and_another_can_be_bound() -> None:
 
 def test_a_mesh_with_one_context_only_is_refused() -> None:
     server, _ = contexts("a")
-    with pytest.raises(ValueError, match="both"):
+    with pytest.raises(ValueError, check=transcribed()):
         Mesh(node_id="a", cluster_id="", version="", server_tls=server, client_tls=None)

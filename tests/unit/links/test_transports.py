@@ -17,6 +17,7 @@ from gossip.stream import Streams
 from node.links import LinkClass, Mesh, MeshStreams, MeshTransport
 from node.links.gossip_streams import GOSSIP_PATH
 from raft.transport import Transport
+from tests.transcripts import transcribed
 from tests.unit.links.rig import mesh
 from tests.waiting import until
 
@@ -114,7 +115,7 @@ async def test_a_closed_transport_delivers_nothing_more() -> None:
 
 
 async def test_a_log_under_another_id_is_refused() -> None:
-    with pytest.raises(ValueError, match="the mesh as a"):
+    with pytest.raises(ValueError, check=transcribed()):
         await MeshTransport(mesh("a")).start("b", lambda peer, frame: None, lambda peer: None)
 
 
@@ -145,7 +146,7 @@ async def test_gossip_joins_a_mesh_that_listens_and_leaves_it_listening() -> Non
     streams = MeshStreams(own)
     port = await own.listen("127.0.0.1", 0)
     try:
-        with pytest.raises(OSError, match="gossip wants 1"):
+        with pytest.raises(OSError, check=transcribed("1")):
             await streams.serve("127.0.0.1", 1, lambda request: None)
         assert await streams.serve("127.0.0.1", port, lambda request: request) == port
         assert await streams.ask(Address("127.0.0.1", port), b"hello") == b"hello"
@@ -233,10 +234,10 @@ async def test_gossip_answers_members_only_and_a_dead_address_is_a_failed_stream
         with pytest.raises(StreamFailed):
             await asking.ask(address, b"not ours")
         for _ in range(2):
-            with pytest.raises(StreamFailed, match="belongs to another cluster"):
+            with pytest.raises(StreamFailed, check=transcribed()):
                 await strange.ask(address, b"ab")
         [told] = [record for record in caplog.records if record.levelname == "ERROR"]
-        assert f"127.0.0.1:{port} belongs to another cluster" in told.getMessage()
+        assert told.getMessage() == transcribed("127.0.0.1", port)
         assert "empty --data-dir" in vars(told)["what_to_do"]
         own.refuse("b")
         with pytest.raises(StreamFailed):

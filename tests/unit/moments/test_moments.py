@@ -10,6 +10,7 @@ from node.coordinator.run import commands as c
 from node.errors import ExpressionInvalid, NoSuchEvent, NotRecorded, RequestInvalid, TooLarge
 from tests.features.migrations.play import ALONE, LETTER, delay, signal, value
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from tests.unit.moments.scene import Answers, Scene, changed, got, plain, results, statuses
 from tests.unit.origins.rig import Runs
 from workflow.steps.base import StepFailed, StepType
@@ -237,7 +238,7 @@ async def test_an_edited_input_is_what_the_step_has_got_from_then_on():
     await scene.run()
     edited = scene.at(scene.seq("dead_letter_redriven", "pay"), step="pay")
     dead = scene.at(edited.at - 1, step="pay")
-    assert statuses(dead)["pay"].startswith("dead letter dl")
+    assert statuses(dead)["pay"] == transcribed("dl")
     assert [(got(each)["input"]["amount"], each.step_values.edited) for each in (dead, edited)] == [
         (80, False),
         (800, True),
@@ -348,7 +349,7 @@ async def test_a_value_of_very_many_parts_is_refused_and_a_moment_opens_without_
     keep = [step(id, "variable", var_op="set", var_name=id) for id in ("many", "long", "few")]
     made = value("a", "range(30)"), value("b", '"x".repeat(2000)'), value("c", "[1]")
     scene = await Scene(flow(*made, *keep, edges="a>many many>b b>long long>c c>few")).played()
-    with pytest.raises(TooLarge, match="200000 fields and elements"):
+    with pytest.raises(TooLarge, check=transcribed("200000")):
         scene.value("range(20).reduce((a, x) => [a, a], 1)")
     assert scene.value("range(200).reduce((a, x) => [a], 1)")
     monkeypatch.setattr(sight, "SHOWN_PARTS_MAX", 20)
@@ -367,25 +368,25 @@ async def test_only_what_is_read_is_opened_and_that_once():
 @pytest.mark.parametrize(
     ("expression", "position", "says"),
     [
-        ("1 + * 2", 4, "expected a value"),
-        ("1 + secrets.key", 4, "secrets are given to steps only"),
-        ("1 + node.discont", 8, 'did you mean node["discount"]'),
-        ("node.discount.total", 0, "stands in the loop baskets"),
-        ("link('go')", 0, "none is to be had here"),
+        ("1 + * 2", 4, transcribed()),
+        ("1 + secrets.key", 4, transcribed()),
+        ("1 + node.discont", 8, transcribed('node["discount"]')),
+        ("node.discount.total", 0, transcribed("baskets")),
+        ("link('go')", 0, transcribed()),
     ],
 )
 async def test_an_expression_without_a_value_is_refused_with_its_place(expression, position, says):
     scene = await Scene(order()).played()
     with pytest.raises(ExpressionInvalid) as refused:
         scene.value(expression)
-    assert (refused.value.position, says in refused.value.message) == (position, True), refused.value.message
+    assert (refused.value.position, refused.value.message) == (position, says), refused.value.message
 
 
 async def test_a_search_is_refused_for_what_is_no_condition_and_for_a_step_that_there_is_not():
     scene = await Scene(order()).played()
-    with pytest.raises(ExpressionInvalid, match="must give true or false"):
+    with pytest.raises(ExpressionInvalid, check=transcribed()):
         scene.first("node.rate")
-    with pytest.raises(ExpressionInvalid, match="no step 'rat'"):
+    with pytest.raises(ExpressionInvalid, check=transcribed("rat")):
         scene.first("node.rat > 1")
 
 
@@ -411,12 +412,12 @@ async def test_beyond_its_recording_an_execution_says_how_far_that_reaches():
     del moves[4:]
     last = scene.at()
     assert last.at == last.last_event < last.events
-    with pytest.raises(NotRecorded, match=f"ends with event {last.at}") as refused:
+    with pytest.raises(NotRecorded, check=transcribed(last.at)) as refused:
         scene.at(last.at + 1)
     assert refused.value.last_event == last.at
     moves.clear()
     scene.do(c.Cancel("nobody", ""))
-    with pytest.raises(NotRecorded, match="no recording"):
+    with pytest.raises(NotRecorded, check=transcribed()):
         scene.first("true")
 
 

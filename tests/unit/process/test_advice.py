@@ -10,6 +10,7 @@ import pytest
 
 from node.process.advice import Standing, advise, after_refusal
 from node.process.start_command import StartCommand
+from tests.transcripts import transcribed
 
 COMMAND = StartCommand(
     options=(
@@ -35,7 +36,7 @@ def standing(**changes: Any) -> Standing:
 def test_a_removed_node_ends_and_says_how_its_machine_comes_in_again() -> None:
     advice = advise(standing(removed=True, alone=True, silent={"n1": "a:7411"}, voters=2))
     assert advice.is_final
-    assert "n2 was removed" in advice.text
+    assert advice.text == transcribed("n2")
     assert advice.commands == (
         "thaiyyal-node token create",
         "mv '/var/my data' '/var/my data.n2'",
@@ -72,7 +73,7 @@ def test_with_regions_a_recovery_is_named_with_a_warning_of_a_second_cluster(is_
 def test_a_node_that_finds_nobody_goes_on_and_says_where_it_looks() -> None:
     advice = advise(standing(alone=True, last_error="a:7411: Connection refused"))
     assert not advice.is_final
-    assert "no other node answers at a:7411, b:7411 (last word: a:7411: Connection refused)" in advice.text
+    assert advice.text == transcribed("a:7411, b:7411", "a:7411", "Connection")
     again = "thaiyyal-node start --data-dir '/var/my data' --allow-http --join HOST:7411"
     assert advice.commands == (again,), "without a token, which a member needs no more"
 

@@ -25,6 +25,7 @@ from node.process.founding import (
     revived,
 )
 from node.process.settings import NodeSettings
+from tests.transcripts import transcribed
 
 
 @pytest.mark.parametrize("taken", ["api", "cluster tcp", "cluster udp", "both the same"])
@@ -75,7 +76,7 @@ def test_of_a_name_the_ipv4_address_is_tried_where_the_node_will_listen(
             slots=1,
             cluster_port=free_port("127.0.0.1"),
         )
-        with pytest.raises(CannotListen, match=rf"port {port} on localhost, for the API, is in use"):
+        with pytest.raises(CannotListen, check=transcribed("port", port, "localhost")):
             check_ports(settings)
 
 
@@ -89,7 +90,7 @@ async def test_a_voter_whose_log_is_gone_does_not_start_under_its_old_name(tmp_p
     log_has_begun(tmp_path)
     assert await establish(settings, address="127.0.0.1:1") == identity
     segment.unlink()
-    with pytest.raises(LogLost, match=f"remove {identity.node_id}"):
+    with pytest.raises(LogLost, check=transcribed(identity.node_id)):
         await establish(settings, address="127.0.0.1:1")
     assert await establish(worker, address="127.0.0.1:1") == identity  # it has no vote to give
 
@@ -132,5 +133,5 @@ def test_a_cluster_that_was_off_for_longer_than_its_certificates_comes_back_by_i
     assert again.node_id == "n1"
     assert again.expires_at() == (year + timedelta(days=30)).replace(microsecond=0)
     (tmp_path / "security" / "ca.key").unlink()  # as on a worker
-    with pytest.raises(CertificateEnded, match=r"join as a new node.*thaiyyal-node remove n1"):
+    with pytest.raises(CertificateEnded, check=transcribed("n1")):
         revived(tmp_path, again, 30, now=year + timedelta(days=31))

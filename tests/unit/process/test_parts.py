@@ -9,6 +9,7 @@ import pytest
 
 from node.process.failures import PeerFailed
 from node.process.parts import Parts
+from tests.transcripts import transcribed
 
 
 async def _goes_on() -> None:
@@ -24,7 +25,7 @@ async def test_a_part_that_ends_ends_the_node_by_its_name() -> None:
     parts.run("gossip", _goes_on())
     assert not parts.has_ended
     parts.run("control", _fails())
-    with pytest.raises(PeerFailed, match=r"its control has failed \(ValueError: ours\)"):
+    with pytest.raises(PeerFailed, check=transcribed("ValueError", "ours")):
         await parts.wait_failed()
     assert parts.has_ended
     await parts.aclose()
@@ -73,5 +74,5 @@ async def test_a_connection_that_was_closed_already_is_no_error_and_a_callback_t
     assert [record.levelname for record in caplog.records] == ["INFO"]
     parts.on_loop_exception(loop, {"exception": ValueError("ours"), "handle": 1})
     assert [record.levelname for record in caplog.records] == ["INFO", "ERROR"]
-    with pytest.raises(PeerFailed, match="its event loop has failed"):
+    with pytest.raises(PeerFailed, check=transcribed()):
         await parts.wait_failed()

@@ -27,6 +27,7 @@ from raft.journal import FileJournal, JournalSettings
 from raft.messages import Heartbeat, decode_known
 from raft.snapshots import FileSnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
+from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S, until
 
 FAST = Settings(
@@ -228,7 +229,7 @@ async def test_a_wiped_directory_is_a_new_node(group: Group, tmp_path: Path) -> 
         await Raft.open(
             data_dir=tmp_path / "new", state_machine=Machine(), node_id="a", initial_voters={"a": ""}
         )
-    with pytest.raises(SettingsInvalid, match="founding"):
+    with pytest.raises(SettingsInvalid, check=transcribed()):
         await Raft.open(
             data_dir=tmp_path / "other", state_machine=Machine(), node_id="z", initial_voters={"a": ""}
         )
@@ -395,12 +396,12 @@ async def test_a_log_whose_snapshots_are_gone_is_refused_at_the_start(tmp_path: 
     await raft.close()
     for path in (tmp_path / "raft" / "snapshots").iterdir():
         path.unlink()
-    with pytest.raises(StorageFailed, match="no snapshot"):
+    with pytest.raises(StorageFailed, check=transcribed()):
         await Raft.open(data_dir=tmp_path, state_machine=Machine())
 
 
 async def test_a_state_machine_that_is_ahead_of_the_log_is_refused(tmp_path: Path) -> None:
     machine = Machine()
     machine.applied_index = 100
-    with pytest.raises(StorageFailed, match="applied entry 100"):
+    with pytest.raises(StorageFailed, check=transcribed("100")):
         await Raft.open(data_dir=tmp_path, state_machine=machine)

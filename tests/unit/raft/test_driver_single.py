@@ -19,6 +19,7 @@ from raft.errors import (
     Stopped,
 )
 from raft.files import DataDirectoryLocked
+from tests.transcripts import transcribed
 
 
 class Recorder:
@@ -207,7 +208,7 @@ async def test_a_damaged_node_id_is_named(tmp_path: Path, damage: bytes) -> None
     raft = await Raft.open(data_dir=tmp_path, state_machine=Recorder(), node_id="n1")
     await raft.close()
     (tmp_path / "raft" / "node_id").write_bytes(damage)
-    with pytest.raises(SettingsInvalid, match="node_id is damaged"):
+    with pytest.raises(SettingsInvalid, check=transcribed("node_id")):
         await Raft.open(data_dir=tmp_path, state_machine=Recorder())
 
 

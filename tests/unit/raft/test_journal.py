@@ -13,6 +13,7 @@ from raft.files import DataDirectoryLocked, DirectoryLock, LocalFiles
 from raft.journal import FileJournal, JournalSettings
 from raft.journal_format import SegmentHead, encode_head, end_of_content
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Entry, Journal
+from tests.transcripts import Transcribed, transcribed
 
 SMALL = JournalSettings(segment_bytes=4096, reserve_bytes=512, cache_bytes_max=600)
 
@@ -185,7 +186,7 @@ def test_an_entry_larger_than_a_segment_is_refused(tmp_path: Path) -> None:
     journal = opened(tmp_path)
     largest = 4096 - 512 - 33
     journal.append([entry(1, size=largest)])
-    with pytest.raises(ValueError, match="larger than a segment"):
+    with pytest.raises(ValueError, check=transcribed()):
         journal.append([entry(2, size=largest + 1)])
     journal.sync()
     journal = reopened(journal, tmp_path)
@@ -198,11 +199,11 @@ def test_a_term_never_falls_and_a_vote_never_changes(tmp_path: Path) -> None:
     journal.set_term_vote(3, "")
     journal.set_term_vote(3, "n1")
     journal.set_term_vote(3, "n1")
-    with pytest.raises(ValueError, match="cannot follow"):
+    with pytest.raises(ValueError, check=transcribed()):
         journal.set_term_vote(3, "n2")
-    with pytest.raises(ValueError, match="cannot follow"):
+    with pytest.raises(ValueError, check=transcribed()):
         journal.set_term_vote(3, "")
-    with pytest.raises(ValueError, match="cannot follow"):
+    with pytest.raises(ValueError, check=transcribed()):
         journal.set_term_vote(2, "n1")
     assert (journal.term, journal.voted_for) == (3, "n1")
     journal.close()
@@ -215,7 +216,7 @@ def test_a_missing_segment_is_damage(tmp_path: Path) -> None:
     journal.close()
     segments = sorted((tmp_path / "journal").glob("*.seg"))
     segments[1].unlink()
-    with pytest.raises(JournalDamaged, match="number 2, is missing"):
+    with pytest.raises(JournalDamaged, check=transcribed("2")):
         opened(tmp_path)
 
 
@@ -233,8 +234,7 @@ def test_a_damaged_middle_says_file_offset_and_what_to_do(tmp_path: Path) -> Non
         opened(tmp_path)
     text = str(caught.value)
     assert str(segment) in text
-    assert "at byte 512" in text
-    assert "move this node's data directory away" in text
+    assert text == transcribed("512")
 
 
 def test_damage_that_comes_later_is_found_by_the_read(tmp_path: Path) -> None:
@@ -245,7 +245,7 @@ def test_damage_that_comes_later_is_found_by_the_read(tmp_path: Path) -> None:
     content = bytearray(segment.read_bytes())
     content[512 + 40] ^= 1
     segment.write_bytes(content)
-    with pytest.raises(JournalDamaged, match="entry 1 does not read back"):
+    with pytest.raises(JournalDamaged, check=transcribed("1")):
         journal.entries(1, 2, 1000)
     with pytest.raises(JournalDamaged):
         journal.append([entry(3)])
@@ -264,7 +264,7 @@ def test_a_closed_journal_refuses_everything(tmp_path: Path) -> None:
         lambda: journal.reset(1, 1),
     ]
     for act in acts:
-        with pytest.raises(StorageFailed, match="closed"):
+        with pytest.raises(StorageFailed, check=transcribed()):
             act()
     assert not journal.has_room(1)
 
@@ -358,7 +358,7 @@ def test_a_state_behind_an_older_term_is_damage(tmp_path: Path) -> None:
     journal._vote = b""
     journal.set_term_vote(4, "n2")
     journal.sync()
-    with pytest.raises(JournalDamaged, match="makes no sense"):
+    with pytest.raises(JournalDamaged, check=transcribed()):
         reopened(journal, tmp_path)
 
 
@@ -367,28 +367,28 @@ def test_an_entry_out_of_place_is_damage(tmp_path: Path) -> None:
     journal.append([entry(1)])
     journal._append_entry(entry(3))
     journal.sync()
-    with pytest.raises(JournalDamaged, match="entry 3 stands where 2 belongs"):
+    with pytest.raises(JournalDamaged, check=transcribed("3", "2")):
         reopened(journal, tmp_path)
 
 
 @pytest.mark.parametrize(
     ("spoil", "text"),
     [
-        (lambda head: head[:100], "shorter than a segment head"),
-        (lambda head: b"\0" * 512, "checksum of the segment head"),
-        (lambda head: _with_checksum(b"X" + head[5:]), "not a journal segment"),
-        (lambda head: _with_checksum(head[4:12] + b"\x09" + head[13:]), "format version 9"),
+        (lambda head: head[:100], transcribed()),
+        (lambda head: b"\0" * 512, transcribed()),
+        (lambda head: _with_checksum(b"X" + head[5:]), transcribed()),
+        (lambda head: _with_checksum(head[4:12] + b"\x09" + head[13:]), transcribed("9")),
     ],
 )
 def test_a_head_that_is_not_ours_is_damage(
-    tmp_path: Path, spoil: Callable[[bytes], bytes], text: str
+    tmp_path: Path, spoil: Callable[[bytes], bytes], text: Transcribed
 ) -> None:
     opened(tmp_path).close()
     (segment,) = (tmp_path / "journal").glob("*.seg")
     content = segment.read_bytes()
     head = spoil(content[:512])
     segment.write_bytes(head + content[512:] if len(head) == 512 else head)
-    with pytest.raises(JournalDamaged, match=text):
+    with pytest.raises(JournalDamaged, check=text):
         opened(tmp_path)
 
 
@@ -399,9 +399,9 @@ def _with_checksum(body: bytes) -> bytes:
 def test_a_name_too_long_to_vote_for_is_refused(tmp_path: Path) -> None:
     journal = opened(tmp_path)
     journal.set_term_vote(1, "n" * 400)
-    with pytest.raises(ValueError, match="at most 400 bytes"):
+    with pytest.raises(ValueError, check=transcribed("400")):
         journal.set_term_vote(2, "n" * 401)
-    with pytest.raises(ValueError, match="longer than 400"):
+    with pytest.raises(ValueError, check=transcribed("400")):
         encode_head(SegmentHead(1, 0, 0, 0, b"n" * 401, 0, 0))
     journal.append([entry(index, size=500) for index in range(1, 30)])  # the heads hold it as well
     journal.sync()
@@ -413,7 +413,7 @@ def test_a_name_too_long_to_vote_for_is_refused(tmp_path: Path) -> None:
 def test_a_reset_cannot_go_back_below_the_base(tmp_path: Path) -> None:
     journal = opened(tmp_path)
     journal.reset(100, 1)
-    with pytest.raises(ValueError, match="cannot go back to 99"):
+    with pytest.raises(ValueError, check=transcribed("99")):
         journal.reset(99, 1)
     journal.close()
 

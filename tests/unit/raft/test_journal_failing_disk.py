@@ -16,6 +16,7 @@ from raft.journal import FileJournal, JournalSettings
 from raft.storage_api import Entry
 from tests.property.raft.simulated_disk import SimulatedDisk
 from tests.small_disk import mounted
+from tests.transcripts import transcribed
 
 SETTINGS = JournalSettings(segment_bytes=16384, reserve_bytes=4096, cache_bytes_max=1000)
 
@@ -69,7 +70,7 @@ def test_when_even_the_reserve_is_used_up_an_append_is_refused_as_a_whole() -> N
     disk = SimulatedDisk(capacity=2 * 16384)
     journal = opened(disk)
     last = fill(journal)
-    with pytest.raises(StorageFull, match="free some space"):
+    with pytest.raises(StorageFull, check=transcribed()):
         journal.append([entry(last + 1 + number) for number in range(40)])
     assert journal.last_index == last
     journal.sync()
@@ -100,7 +101,7 @@ def test_compaction_makes_room_on_a_full_disk() -> None:
 
 
 def test_a_new_journal_on_a_full_disk_is_refused() -> None:
-    with pytest.raises(StorageFull, match="no space to begin"):
+    with pytest.raises(StorageFull, check=transcribed()):
         opened(SimulatedDisk(capacity=1000))
 
 
@@ -177,7 +178,7 @@ def test_a_journal_that_cannot_be_read_at_start_does_not_open_and_leaks_nothing(
     disk = SimulatedDisk()
     opened(disk).close()
     disk.fault = lambda called, _path: errno.EIO if called == "read_at" else None
-    with pytest.raises(StorageFailed, match="cannot be read"):
+    with pytest.raises(StorageFailed, check=transcribed()):
         opened(disk)
     assert disk.open_descriptors() == 0
 

@@ -14,6 +14,7 @@ from raft.journal import FileJournal
 from raft.log import encode_config
 from raft.offline import LogUnsuitable, OfflineLog, begin_from_state, mark_complete, mark_incomplete
 from raft.storage_api import KIND_CONFIG, Config, Entry
+from tests.transcripts import transcribed
 from tests.unit.raft.test_driver_group import Group, Machine
 from tests.waiting import until
 
@@ -90,7 +91,7 @@ async def test_a_member_that_runs_is_left_alone(tmp_path: Path) -> None:
     await group.rafts["a"].close()
     with (
         OfflineLog(tmp_path / "a") as log,
-        pytest.raises(LogUnsuitable, match="only member of its cluster"),
+        pytest.raises(LogUnsuitable, check=transcribed()),
     ):
         log.become_single()
 
@@ -108,7 +109,7 @@ async def test_a_learner_is_refused(tmp_path: Path) -> None:
     add_config(tmp_path / "a", Config({"b": "", "c": ""}, {"a": ""}))
     with OfflineLog(tmp_path / "a") as log:
         before = log.status()
-        with pytest.raises(LogUnsuitable, match="learner"):
+        with pytest.raises(LogUnsuitable, check=transcribed()):
             log.become_single([b"x"])
         assert log.status() == before
 
@@ -117,12 +118,12 @@ async def test_a_node_that_waits_to_be_added_is_refused(tmp_path: Path) -> None:
     group = Group(tmp_path)
     await group.start("a", [])
     await group.rafts["a"].close()
-    with OfflineLog(tmp_path / "a") as log, pytest.raises(LogUnsuitable, match="waits to be added"):
+    with OfflineLog(tmp_path / "a") as log, pytest.raises(LogUnsuitable, check=transcribed()):
         log.become_single()
 
 
 def test_a_directory_without_a_log_is_refused_and_stays_as_it_is(tmp_path: Path) -> None:
-    with pytest.raises(LogUnsuitable, match="has no log"):
+    with pytest.raises(LogUnsuitable, check=transcribed()):
         OfflineLog(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
@@ -179,5 +180,5 @@ async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets
 
 def test_a_log_is_not_begun_where_there_is_one(tmp_path: Path) -> None:
     begin_from_state(tmp_path, index=7, term=1, chunks=[])
-    with pytest.raises(LogUnsuitable, match="has a log already"):
+    with pytest.raises(LogUnsuitable, check=transcribed()):
         begin_from_state(tmp_path, index=9, term=1, chunks=[])

@@ -12,6 +12,7 @@ from raft.errors import SnapshotDamaged, StorageFailed, StorageFull
 from raft.snapshots import FileSnapshotStore
 from raft.storage_api import Config, SnapshotMeta, SnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
+from tests.transcripts import transcribed
 
 CONFIG = Config(voters={"n1": "a:1", "n2": "b:2"}, learners={"n3": "c:3"})
 CHUNKS = [b"first", b"", b"\0" * 700, bytes(range(256)) * 5]
@@ -60,9 +61,9 @@ def test_the_newest_three_are_kept() -> None:
     assert store.kept() == metas[2:]
     assert opened(disk).kept() == metas[2:]
     assert len(disk.names()) == 3
-    with pytest.raises(SnapshotDamaged, match="no longer kept"):
+    with pytest.raises(SnapshotDamaged, check=transcribed()):
         list(store.chunks(metas[0]))
-    with pytest.raises(SnapshotDamaged, match="no longer kept"):
+    with pytest.raises(SnapshotDamaged, check=transcribed()):
         store.read(metas[0], 0, 10)
 
 
@@ -193,7 +194,7 @@ def test_a_temporary_file_that_cannot_be_removed_is_logged_and_goes_at_the_next_
 def test_a_directory_that_cannot_be_used_is_an_error() -> None:
     disk = SimulatedDisk()
     disk.fault = lambda _operation, _path: errno.EACCES
-    with pytest.raises(StorageFailed, match="cannot be opened"):
+    with pytest.raises(StorageFailed, check=transcribed()):
         opened(disk)
 
 
@@ -275,7 +276,7 @@ def test_a_snapshot_that_arrives_damaged_is_refused_and_receiving_begins_anew() 
     spoiled = bytearray(source.read(meta, 0, meta.size))
     spoiled[-40] ^= 1
     receiver.write(0, bytes(spoiled))
-    with pytest.raises(SnapshotDamaged, match="received damaged"):
+    with pytest.raises(SnapshotDamaged, check=transcribed()):
         receiver.finish()
     assert target.latest() is None
     assert there.names() == []
@@ -300,15 +301,15 @@ def test_too_few_and_too_many_bytes_are_refused() -> None:
     meta = source.write(17, 3, CONFIG, CHUNKS)
     receiver = target.receive(meta)
     receiver.write(0, source.read(meta, 0, 100))
-    with pytest.raises(SnapshotDamaged, match=f"100 of {meta.size} bytes"):
+    with pytest.raises(SnapshotDamaged, check=transcribed("100", meta.size)):
         receiver.finish()
     receiver = target.receive(meta)
     assert receiver.offset == 0
     receiver.write(0, source.read(meta, 0, meta.size))
-    with pytest.raises(SnapshotDamaged, match="more than"):
+    with pytest.raises(SnapshotDamaged, check=transcribed()):
         receiver.write(meta.size, b"x")
     assert there.names() == []
-    with pytest.raises(StorageFailed, match="closed"):
+    with pytest.raises(StorageFailed, check=transcribed()):
         receiver.write(meta.size, b"")
 
 
@@ -346,13 +347,13 @@ def test_chunks_and_member_lists_that_are_too_large_are_refused(monkeypatch: pyt
     store = opened(disk)
     monkeypatch.setattr(raft.snapshots, "CHUNK_BYTES_MAX", 10)
     store.write(1, 1, CONFIG, [b"x" * 10])
-    with pytest.raises(ValueError, match="11 bytes"):
+    with pytest.raises(ValueError, check=transcribed("11")):
         store.write(2, 1, CONFIG, [b"x" * 11])
-    with pytest.raises(ValueError, match="list of members"):
+    with pytest.raises(ValueError, check=transcribed()):
         store.write(2, 1, Config(voters={"n": "x" * (1 << 20)}), [])
     assert [meta.index for meta in store.kept()] == [1]
 
 
 def test_at_least_one_snapshot_must_be_kept() -> None:
-    with pytest.raises(ValueError, match="at least one"):
+    with pytest.raises(ValueError, check=transcribed()):
         FileSnapshotStore("/s", SimulatedDisk(), 0)

@@ -12,6 +12,7 @@ from aiohttp import web
 from node.replaying.questions import Links, lent, question_of
 from node.values.signal_links import Bound, links_of
 from node.worker.http_client import AiohttpClient
+from tests.transcripts import transcribed
 from tests.unit.replaying.asking import NOW, plan_of, question, told
 from workflow import codec
 from workflow.steps.base import NamedClient, RunState, Services, Settings
@@ -80,7 +81,7 @@ def test_a_named_client_is_known_by_its_name_and_the_path_below_it():
         [("client", "shop", "bank"), ("url", "/orders/7", "/orders/8")],
     )
     assert http(f"{URL}?page=2", client="shop", url="{{ input }}").asked["url"] == URL
-    assert "leaves the base URL" in http(client="shop", url="../x").failure.text
+    assert http(client="shop", url="../x").failure.text == transcribed()
 
 
 def test_a_secret_is_known_by_its_name_and_its_field():

@@ -20,6 +20,7 @@ from node.rights.rules import (
     rules_max,
     rules_of,
 )
+from tests.transcripts import Transcribed, transcribed
 
 ALL = "permit (principal, action, resource);"
 WALL = "forbid (principal, action, resource);"
@@ -73,9 +74,7 @@ def test_all_that_is_wrong_is_told_at_once() -> None:
 
 
 def test_two_rules_have_no_name_in_common_also_where_one_has_none() -> None:
-    assert problems(f'@id("a") {ALL}\n@id("a") {WALL}') == [
-        ("line 2", "line 1 has a rule 'a', too: give it another @id")
-    ]
+    assert problems(f'@id("a") {ALL}\n@id("a") {WALL}') == [("line 2", transcribed("1", "'a'"))]
     assert problems(f'@id("rule 2") {ALL}\n{WALL}')[0][0] == "line 2"
     assert [rule.id for rule in read(f'{ALL} @id("a") {ALL} {WALL} @id("") {ALL}')] == [
         "rule 1",
@@ -156,23 +155,29 @@ def test_no_rule_is_lost_in_a_comment_that_an_editor_shows_as_ended(end: str) ->
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (f"@id(“a”) {ALL}", 'curly quote (“): write "'),
-        (f'@id("a”) {ALL}', 'curly quote (”): write "'),
-        ('forbid (principal in Group::"night\xa0shift", action, resource);', "U+00A0 (no-break space)"),
-        ('forbid (principal, action, resource == Workflow::"payout\u200b");', "U+200B (zero width space)"),
-        (f"\ufeff{WALL}", "U+FEFF"),
-        (f"\x1b[31m{WALL}", "U+001B"),
-        (f"# the wall\n{WALL}", "a comment begins with //"),
+        (f"@id(“a”) {ALL}", transcribed()),
+        (f'@id("a”) {ALL}', transcribed()),
+        (
+            'forbid (principal in Group::"night\xa0shift", action, resource);',
+            transcribed("U+00A0 (no-break space)"),
+        ),
+        (
+            'forbid (principal, action, resource == Workflow::"payout\u200b");',
+            transcribed("U+200B (zero width space)"),
+        ),
+        (f"\ufeff{WALL}", transcribed("U+FEFF")),
+        (f"\x1b[31m{WALL}", transcribed("U+001B")),
+        (f"# the wall\n{WALL}", transcribed()),
         (
             "forbid (prìncipal, action, resource);",
-            "U+00EC (latin small letter i with grave): outside of quotes",
+            transcribed("U+00EC", "grave"),
         ),
-        ("forbid (principal, action, resource)\uff1b", "U+FF1B (fullwidth semicolon)"),
+        ("forbid (principal, action, resource)\uff1b", transcribed("U+FF1B (fullwidth semicolon)")),
     ],
 )
-def test_what_was_pasted_with_a_rule_is_named(text: str, said: str) -> None:
+def test_what_was_pasted_with_a_rule_is_named(text: str, said: Transcribed) -> None:
     place, what = problems(f"{ALL}\n{text}")[0]
-    assert (place, said in what) == ("line 2", True), what
+    assert (place, what) == ("line 2", said), what
 
 
 def test_a_missing_quote_is_not_blamed_on_the_letters_of_a_later_name() -> None:

@@ -11,6 +11,7 @@ from node.rights.judge import TENANT, Judge
 from node.rights.permissions import Permission
 from node.rights.rules import RulesInvalid, read
 from node.rights.steps import StepJudge, StepName
+from tests.transcripts import Transcribed, transcribed
 
 PAY_OUT = StepName("shop", "refund", "pay_out")
 ANY_HOST = 'permit (principal, action == Action::"connect", resource);'
@@ -62,50 +63,53 @@ def test_a_host_that_would_never_match_is_refused_with_one_that_is_taken(written
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        (rule('== Host::"a.example:0"'), "ports are 1 to 65535"),
-        (rule('== Host::"a.example:65536"'), "ports are 1 to 65535"),
-        (rule('== Host::"a.example:8000-8100"'), "each port by itself"),
-        (rule('== Host::"a.example:https"'), "does not end with a port"),
-        (rule('== Host::"2001:db8::1:443"'), "stands in brackets"),
-        (rule('== Host::"10.0.0.0/8:443"'), "a range of addresses"),
-        (rule('== Host::"10.1.2.300:443"'), "is no IPv4 address"),
-        (rule('== Host::"0.0.0.0:443"'), "the address of no host"),
-        (rule('== Host::"api-*.example:443"'), "no wildcards"),
-        (rule('== Host::"a b.example:443"'), "letters, digits"),
-        (rule("", rest='unless { resource == Host::"A.example:1" }'), 'write Host::"a.example:1"'),
-        (rule('== Domain::"example:443"'), 'write resource in Domain::"example:443"'),
-        (rule("is Domain"), "write resource in Domain"),
-        (rule("", rest='when { [Domain::"example:443"].contains(resource) }'), "write resource in Domain"),
-        (rule("", who='== Workflow::"refund"'), 'write principal in Workflow::"refund"'),
-        (rule("", rest='when { Workflow::"refund" != principal }'), 'write principal in Workflow::"refund"'),
-        (rule("", who='in Group::"support"'), "whoever has started them"),
-        (rule("", who='== Step::"refund"'), 'write principal in Workflow::"refund"'),
-        (rule("", who='== Step::"refund/*"'), 'write principal in Workflow::"refund"'),
-        (rule("", who='== Step::"refund/a/b"'), 'write Step::"refund/a%2Fb"'),
-        (rule("", who='in Workflow::"refund/pay_out"'), 'is Step::"refund/pay_out"'),
-        (rule("", who='in Workflow::"refund (inline)"'), 'sent along is "inline"'),
-        (rule('== Secret::"db"'), "'connect' is not done to a Secret"),
-        (rule('== Secret::"refund-db"', "secret"), "letters, digits and _"),
-        (rule('== Audience::"thaiyyal:store:vault"', "identity"), "is not for steps"),
-        (rule('in Folder::"out"', "write"), "named from the root"),
-        (rule('in Folder::"/data/../etc/"', "write"), 'write Folder::"/etc"'),
-        (rule('in Folder::"//data"', "write"), 'write Folder::"/data"'),
-        (rule("", "look", 'in Workflow::"refund"'), "a step is not asked for 'look'"),
-        ('forbid (principal in Workflow::"refund", action, resource);', "name what they do"),
-        ('permit (principal in Tenant::"shop", action, resource);', "name what they do"),
-        ('permit (principal, action in [Action::"look", Action::"secret"], resource);', "make two rules"),
-        ('forbid (principal, action, resource) when { action == Action::"connect" };', "before any `when`"),
-        ('forbid (principal, action, resource == Host::"a.example:1");', "names its action"),
-        ('@id("a") @agree("1 of finance") ' + rule("", effect="forbid"), "waits for nobody's agreement"),
-        (rule("", rest="when { context.login_age > 1 }"), "`login_age`"),
-        ("".join(rule(f'== Host::"a:{n + 1}"') for n in range(65)), "rule_ports_max=64"),
-        ("".join(rule(f'== Host::"10.0.0.{n}:1"') for n in range(65)), "rule_addresses_max=64"),
-        ("".join(rule(f'in Folder::"/{n}"', "write") for n in range(101)), "rule_folders_max=100"),
+        (rule('== Host::"a.example:0"'), transcribed()),
+        (rule('== Host::"a.example:65536"'), transcribed()),
+        (rule('== Host::"a.example:8000-8100"'), transcribed()),
+        (rule('== Host::"a.example:https"'), transcribed()),
+        (rule('== Host::"2001:db8::1:443"'), transcribed()),
+        (rule('== Host::"10.0.0.0/8:443"'), transcribed()),
+        (rule('== Host::"10.1.2.300:443"'), transcribed()),
+        (rule('== Host::"0.0.0.0:443"'), transcribed()),
+        (rule('== Host::"api-*.example:443"'), transcribed()),
+        (rule('== Host::"a b.example:443"'), transcribed()),
+        (rule("", rest='unless { resource == Host::"A.example:1" }'), transcribed('Host::"a.example:1"')),
+        (rule('== Domain::"example:443"'), transcribed('write resource in Domain::"example:443"')),
+        (rule("is Domain"), transcribed("Domain")),
+        (rule("", rest='when { [Domain::"example:443"].contains(resource) }'), transcribed("Domain")),
+        (rule("", who='== Workflow::"refund"'), transcribed()),
+        (rule("", rest='when { Workflow::"refund" != principal }'), transcribed()),
+        (rule("", who='in Group::"support"'), transcribed()),
+        (rule("", who='== Step::"refund"'), transcribed()),
+        (rule("", who='== Step::"refund/*"'), transcribed()),
+        (rule("", who='== Step::"refund/a/b"'), transcribed('Step::"refund/a%2Fb"')),
+        (rule("", who='in Workflow::"refund/pay_out"'), transcribed('is Step::"refund/pay_out"')),
+        (rule("", who='in Workflow::"refund (inline)"'), transcribed()),
+        (rule('== Secret::"db"'), transcribed("connect", "Secret")),
+        (rule('== Secret::"refund-db"', "secret"), transcribed()),
+        (rule('== Audience::"thaiyyal:store:vault"', "identity"), transcribed()),
+        (rule('in Folder::"out"', "write"), transcribed()),
+        (rule('in Folder::"/data/../etc/"', "write"), transcribed('Folder::"/etc"')),
+        (rule('in Folder::"//data"', "write"), transcribed('Folder::"/data"')),
+        (rule("", "look", 'in Workflow::"refund"'), transcribed("look")),
+        ('forbid (principal in Workflow::"refund", action, resource);', transcribed()),
+        ('permit (principal in Tenant::"shop", action, resource);', transcribed()),
+        ('permit (principal, action in [Action::"look", Action::"secret"], resource);', transcribed()),
+        ('forbid (principal, action, resource) when { action == Action::"connect" };', transcribed()),
+        ('forbid (principal, action, resource == Host::"a.example:1");', transcribed()),
+        ('@id("a") @agree("1 of finance") ' + rule("", effect="forbid"), transcribed()),
+        (rule("", rest="when { context.login_age > 1 }"), transcribed("`login_age`")),
+        ("".join(rule(f'== Host::"a:{n + 1}"') for n in range(65)), transcribed("rule_ports_max=64")),
+        ("".join(rule(f'== Host::"10.0.0.{n}:1"') for n in range(65)), transcribed("rule_addresses_max=64")),
+        (
+            "".join(rule(f'in Folder::"/{n}"', "write") for n in range(101)),
+            transcribed("rule_folders_max=100"),
+        ),
     ],
-    ids=lambda value: value[:70],
+    ids=lambda value: value[:70] if isinstance(value, str) else None,
 )
-def test_a_mistake_is_told_with_what_to_write(text: str, words: str) -> None:
-    assert words in said(text)
+def test_a_mistake_is_told_with_what_to_write(text: str, words: Transcribed) -> None:
+    assert said(text) == words
 
 
 def test_rules_about_steps_among_others_are_checked_in_as_few_goes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ import pytest
 from msgspec import Struct
 
 from node.values.fields import BigValue, Plain, Value, mapper_of, values_in
+from tests.transcripts import transcribed
 
 
 class Inner(Struct, frozen=True):
@@ -51,5 +52,5 @@ def test_a_message_without_values_needs_no_look(kind: Any) -> None:
 
 
 def test_values_where_nobody_looks_for_them_are_refused() -> None:
-    with pytest.raises(TypeError, match="values in a tuple"):
+    with pytest.raises(TypeError, check=transcribed("tuple")):
         mapper_of(tuple[Inner, ...])

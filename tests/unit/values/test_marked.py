@@ -17,6 +17,7 @@ from node.values.marked import VALUE_MARK, Lock, locks_in, mask
 from node.values.references import array_of
 from node.values.sealing import DataKey, SealBroken, Sealer
 from node.values.subjects import DIGEST_BYTES, SubjectInvalid, people_in, subjects_in
+from tests.transcripts import transcribed
 from workflow import codec
 
 TENANT, ROW, SEED = b"t" * 32, b"r" * 13, b"s" * 16
@@ -81,7 +82,7 @@ def test_an_input_that_is_left_out_names_nobody_and_a_wrong_field_is_an_error():
     assert subjects_in(["inputs.a", "inputs.b.mail", "inputs.c"], {"inputs": {"a": [17.0, None, " "]}}) == [
         "17"
     ]
-    with pytest.raises(SubjectInvalid, match=r"item.mial \?\? null"):
+    with pytest.raises(SubjectInvalid, check=transcribed("item.mial")):
         subjects_in(["item.mial"], {"item": {"mail": "ann@example.org"}})
 
 
@@ -95,7 +96,7 @@ def test_a_value_needs_the_part_of_each_class_and_the_key_of_its_tenant():
     with pytest.raises(Erased):
         one.open(sealed)
     for wrong in ClassKeys(b"u" * 32, seeds={ROW: SEED}), ClassKeys(TENANT, seeds={ROW: bytes(16)}):
-        with pytest.raises(SealBroken, match="was changed"):
+        with pytest.raises(SealBroken, check=transcribed()):
             wrong.open(sealed)
 
 

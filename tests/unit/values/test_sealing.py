@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from node.values.references import Reference, array_of, fields_of, find, object_of
 from node.values.sealed import blanked, body_of, for_store, from_store, is_opaque, likeness
 from node.values.sealing import DataKey, SealBroken, Sealer
+from tests.transcripts import transcribed
 from workflow import codec
 
 OLD, NEW = DataKey(b"old1", b"o" * 32), DataKey(b"new2", b"n" * 32)
@@ -82,7 +83,7 @@ def test_another_tenants_key_opens_nothing() -> None:
     sealed = sealer().seal(b"\xc0")
     with pytest.raises(SealBroken, match="6f6c6431, which is not here"):
         sealer(keys=(NEW,), current=NEW.id).open(sealed)
-    with pytest.raises(SealBroken, match="not of this tenant"):
+    with pytest.raises(SealBroken, check=transcribed()):
         sealer(keys=(DataKey(OLD.id, b"x" * 32),)).open(sealed)
 
 

@@ -24,6 +24,7 @@ from node.worker.session import (
     decode,
 )
 from tests.sim.coordinator.virtual import run
+from tests.transcripts import transcribed
 from workflow.messages import Task
 
 INFO = WorkerInfo(address="w:1", api_address="w:2", role="worker", version="1", slots=2)
@@ -283,7 +284,7 @@ async def test_answered_heartbeats_keep_the_writes_running_and_an_answer_ends_be
     assert rig.agent.is_alone
     rig.say(Tasks(1, epoch, [frame("x"), frame("y", "read")]))
     assert [taken.task.execution_id for taken in rig.pool.frames] == ["y"]
-    assert rig.sent(Outcomes)[-1].outcomes[0].lost.reason == "the worker has no leader"
+    assert rig.sent(Outcomes)[-1].outcomes[0].lost.reason == transcribed()
     rig.answer()
     rig.say(Tasks(1, epoch, [frame("x")]))
     assert len(rig.pool.frames) == 2

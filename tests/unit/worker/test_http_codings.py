@@ -8,6 +8,7 @@ import zlib
 import pytest
 
 from node.worker.http_codings import BodyUnreadable, Unpacker
+from tests.transcripts import transcribed
 
 TEXT = b"words " * 1000
 
@@ -59,7 +60,7 @@ def test_a_stream_that_was_cut_off_is_no_answer(coding: str, body: bytes, cut: i
 
 @pytest.mark.parametrize("coding", ["br", "zstd", "gzip, gzip", "br, gzip"])
 def test_what_nobody_asked_for_is_named_and_an_empty_body_is_empty_in_it_too(coding: str) -> None:
-    with pytest.raises(BodyUnreadable, match=f"encoded as '{coding}'"):
+    with pytest.raises(BodyUnreadable, check=transcribed(coding)):
         unpack(coding, b"x")
     assert unpack(coding, b"") == b""
 

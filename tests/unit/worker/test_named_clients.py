@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.worker.named_clients import ClientsInvalid, read_named_clients
+from tests.transcripts import Transcribed, transcribed
 from workflow.steps.base import NamedClient
 
 SECRET = "s3cret"
@@ -31,17 +32,17 @@ def test_headers_are_texts_or_come_from_the_environment(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        ("not json", "malformed"),
-        ({"a": {}}, "base_url"),
-        ({"a": {"base_url": "ftp://x"}}, "a.base_url must be an http or https address"),
-        ({"a": {"base_url": "https://x/?k=1"}}, "a.base_url must be"),
-        ({"a": {"base_url": "https://x", "header": {}}}, "header"),
-        ({"a": {"base_url": "https://x", "headers": {"K": {"env": "NONE"}}}}, "the environment has no NONE"),
-        ({"a": {"base_url": "https://x", "headers": {"K": {"env": "BAD"}}}}, "a.headers.K is not a header"),
+        ("not json", transcribed()),
+        ({"a": {}}, transcribed("base_url")),
+        ({"a": {"base_url": "ftp://x"}}, transcribed()),
+        ({"a": {"base_url": "https://x/?k=1"}}, transcribed()),
+        ({"a": {"base_url": "https://x", "header": {}}}, transcribed("header")),
+        ({"a": {"base_url": "https://x", "headers": {"K": {"env": "NONE"}}}}, transcribed()),
+        ({"a": {"base_url": "https://x", "headers": {"K": {"env": "BAD"}}}}, transcribed("a.headers.K")),
     ],
 )
-def test_a_wrong_file_is_refused_with_its_place(tmp_path: Path, content: Any, says: str) -> None:
+def test_a_wrong_file_is_refused_with_its_place(tmp_path: Path, content: Any, says: Transcribed) -> None:
     with pytest.raises(ClientsInvalid) as refused:
         read(tmp_path, content)
-    assert says in str(refused.value)
+    assert str(refused.value) == says
     assert SECRET not in str(refused.value)

@@ -16,6 +16,7 @@ from node.identity.authority import Authority, make_key_and_csr
 from node.worker.http_client import AiohttpClient
 from node.worker.proxies import Proxies, ProxyInvalid, read_proxies
 from tests.http_proxy import Proxy, running_proxy
+from tests.transcripts import transcribed
 from workflow.steps.base import HttpFailed, HttpRequest, Settings
 
 PUBLIC = Settings(allow_http=True)
@@ -116,9 +117,7 @@ async def test_the_rules_hold_for_what_is_asked_for(proxy: Proxy, host: str) -> 
 async def test_a_proxy_that_refuses_is_told_apart_from_the_service(proxy: Proxy) -> None:
     async with client(proxy.port, login="ann:wrong@") as asking:
         assert (await asking(get("http://shop.example/"))).status == 407
-        with pytest.raises(
-            HttpFailed, match=r'Get "https://shop\.example/": the proxy answered 407 Who are you$'
-        ):
+        with pytest.raises(HttpFailed, check=transcribed('Get "https://shop.example/"', "407 Who")):
             await asking(get("https://shop.example/"))
 
 
@@ -192,7 +191,7 @@ def test_the_environment_counts_when_it_is_asked_for() -> None:
 )
 def test_what_is_no_http_proxy_is_refused_without_its_password(address: str) -> None:
     for option, environment in ((address, {}), ("environment", {"HTTPS_PROXY": address})):
-        with pytest.raises(ProxyInvalid, match="must be the address of an HTTP proxy") as refused:
+        with pytest.raises(ProxyInvalid, check=transcribed()) as refused:
             read_proxies(option, environment)
         assert "s3cret" not in str(refused.value)
 

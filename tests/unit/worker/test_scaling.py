@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.worker.scaling import Bounds, Capacity, Scaler
+from tests.transcripts import transcribed
 
 
 def scaler(number: int, *, least: int = 1, most: int = 8) -> Scaler:
@@ -71,5 +72,5 @@ def test_the_number_that_there_is_is_brought_into_the_bounds_at_once():
 
 
 def test_bounds_that_leave_no_number_are_refused():
-    with pytest.raises(ValueError, match="leaves no number"):
+    with pytest.raises(ValueError, check=transcribed()):
         Bounds(least=3, most=2, grow_after_s=1.0, shrink_after_s=1.0)

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from thaiyyal import StepFailed, StepTypeError, step_type
 from thaiyyal.step_types import UserStepType, _registered, describe, registered
 
@@ -174,7 +175,7 @@ def test_the_same_function_may_be_imported_again():
 
 @pytest.mark.parametrize("name", ["", "Upper", "1st", "with space", "a" * 129, "umläut", "new\nline"])
 def test_a_bad_name_is_refused(name: str):
-    with pytest.raises(StepTypeError, match="is no name for a step type"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         describe(lambda: 1, name=name)
 
 
@@ -184,16 +185,16 @@ def test_a_good_name_is_taken(name: str):
 
 
 def test_an_unknown_effect_is_refused():
-    with pytest.raises(StepTypeError, match="effect is 'harmless'"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         describe(lambda: 1, name="it", effect="harmless")  # type: ignore[arg-type]
 
 
 def test_signatures_that_cannot_be_filled_are_refused():
-    with pytest.raises(StepTypeError, match="ctx is passed by name"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         describe(lambda ctx, /: 1, name="it")
-    with pytest.raises(StepTypeError, match="width stands before"):
+    with pytest.raises(StepTypeError, check=transcribed("width")):
         describe(lambda image, width, /: 1, name="it")
-    with pytest.raises(StepTypeError, match="needs a parameter for the first input"):
+    with pytest.raises(StepTypeError, check=transcribed()):
         describe(lambda *others: 1, name="it")
-    with pytest.raises(StepTypeError, match="width stands between"):
+    with pytest.raises(StepTypeError, check=transcribed("width")):
         describe(lambda image, width, *others: 1, name="it")

@@ -23,6 +23,7 @@ from node.worker.user_steps import (
     load_step_types,
     to_plain,
 )
+from tests.transcripts import transcribed
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import describe
@@ -217,7 +218,7 @@ def test_step_failed_keeps_what_it_says(attempt: AttemptOfTest):
 def test_fields_that_a_function_needs_are_checked_when_a_workflow_is_loaded():
     check = adapt(describe(lambda _, width: 0, name="mine")).check
     assert check is not None
-    with pytest.raises(ValueError, match="step type mine needs width"):
+    with pytest.raises(ValueError, check=transcribed("mine", "width")):
         check({})
     check({"width": 1})
 
@@ -249,7 +250,7 @@ def test_a_module_that_cannot_be_used_is_named_with_the_reason(module: str, text
 
 
 def test_a_type_with_a_built_in_name_is_refused():
-    with pytest.raises(StepTypesInvalid, match="step type plus_one, which is built in"):
+    with pytest.raises(StepTypesInvalid, check=transcribed("plus_one")):
         load_step_types(["tests.process.worker_steps"], builtin={"plus_one"})
 
 
@@ -292,9 +293,9 @@ def test_validation_says_nothing_of_a_first_parameter_that_needs_nothing() -> No
 def test_validation_names_fields_that_no_parameter_gets() -> None:
     found = warnings(add_tax, {"amount": 10, "rat": 0.07, "colour": "red", "label": "l", "_x": 1}, fed=True)
     assert found == {
-        ".amount": "passed over: 'amount' of add_tax is what comes by the edge that leads to 's'",
-        ".rat": "add_tax has no parameter 'rat'; did you mean 'rate'?",
-        ".colour": "passed over: add_tax has no parameter 'colour'",
+        ".amount": transcribed("amount", "add_tax", "'s'"),
+        ".rat": transcribed("add_tax", "rat", "rate"),
+        ".colour": transcribed("add_tax", "colour"),
     }
     assert list(warnings(add_tax, {"rat": 1, "colour": "red"}, level=1, fed=True)) == [".rat"], (
         "the editor's, perhaps"

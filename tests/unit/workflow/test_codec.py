@@ -7,6 +7,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.codec import CodecError, decode, encode
 from workflow.values import Bytes, SliceMap
@@ -25,14 +26,14 @@ def test_values_nest_to_the_bound():
 
 @pytest.mark.parametrize("depth", [codec.depth_max + 1, 1100, 5000])
 def test_deeper_values_are_refused(depth: int):
-    with pytest.raises(CodecError, match="too deeply nested"):
+    with pytest.raises(CodecError, check=transcribed()):
         encode(nested(depth))
 
 
 def test_wide_values_are_not_taken_for_deep_ones():
     value = [{"a": [float(number)]} for number in range(1000)]
     assert decode(encode(value)) == value
-    with pytest.raises(CodecError, match="too deeply nested"):
+    with pytest.raises(CodecError, check=transcribed()):
         encode([*value, nested(codec.depth_max)])
 
 
@@ -41,7 +42,7 @@ def test_opaque_containers_nest_to_a_bound_of_their_own():
     for _ in range(codec.opaque_depth_max):
         value = SliceMap({"a": [value]})
     assert decode(encode(value)) == value
-    with pytest.raises(CodecError, match="too deeply nested"):
+    with pytest.raises(CodecError, check=transcribed()):
         encode(SliceMap({"a": [value]}))
 
 
@@ -55,7 +56,7 @@ def test_hostile_nesting_is_refused_when_read():
 
 @pytest.mark.parametrize("foreign", [(1,), {1, 2}, object(), 1j])
 def test_what_is_no_value_is_refused(foreign: Any):
-    with pytest.raises(CodecError, match="is not a value of the language"):
+    with pytest.raises(CodecError, check=transcribed()):
         encode([foreign])
 
 
@@ -69,16 +70,16 @@ def test_whole_numbers_have_a_bound_of_their_own():
 
 
 def test_a_lone_surrogate_is_refused():
-    with pytest.raises(CodecError, match="not valid Unicode"):
+    with pytest.raises(CodecError, check=transcribed()):
         encode("\ud800")
 
 
 def test_sizes_are_bounded_both_ways(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(codec, "size_max", 10)
     assert decode(encode("x" * 9)) == "x" * 9
-    with pytest.raises(CodecError, match="value too large: 12 bytes"):
+    with pytest.raises(CodecError, check=transcribed("12")):
         encode("x" * 11)
-    with pytest.raises(CodecError, match="value too large"):
+    with pytest.raises(CodecError, check=transcribed()):
         decode(b"\xab" + b"x" * 11)
 
 

@@ -11,6 +11,7 @@ from node.coordinator.compiler import language_compiler
 from node.errors import RequestInvalid
 from node.values.binding import bind_beside_references
 from node.values.references import Reference, object_of
+from tests.transcripts import Transcribed, transcribed
 from workflow import codec
 from workflow.definition import Problem
 from workflow.execute import run_local
@@ -31,27 +32,27 @@ def declaring(field: dict[str, Any], language: int = 2) -> dict[str, Any]:
     ("field", "value", "refusal"),
     [
         (SIZES, "M", ""),
-        (SIZES, "m", 'must be one of "S", "M"'),
-        (SIZES, 1, "must be of type string, not number"),
+        (SIZES, "m", transcribed('"S", "M"')),
+        (SIZES, 1, transcribed("string", "number")),
         ({"choices": [1, 2.5]}, 1, ""),
-        ({"choices": [1, 2.5]}, True, "must be one of 1, 2.5"),
-        ({"choices": [1]}, {}, "must be one of 1"),
+        ({"choices": [1, 2.5]}, True, transcribed("1, 2.5")),
+        ({"choices": [1]}, {}, transcribed("1")),
         ({"type": "array", "choices": ["a", "b"]}, ["b", "a"], ""),
-        ({"type": "array", "choices": ["a", "b"]}, ["a", ["b"]], 'must hold only "a", "b"'),
+        ({"type": "array", "choices": ["a", "b"]}, ["a", ["b"]], transcribed('"a", "b"')),
         (DATE, "2028-02-29", ""),
-        (DATE, "2026-02-29", "must be a date such as 2026-01-31"),
-        (DATE, "20260131", "must be a date such as 2026-01-31"),
-        (DATE, 5, "must be of type string, not number"),
+        (DATE, "2026-02-29", transcribed("2026-01-31")),
+        (DATE, "20260131", transcribed("2026-01-31")),
+        (DATE, 5, transcribed("string", "number")),
         (MOMENT, "2026-01-31T12:00:00+05:30", ""),
         (
             MOMENT,
             "2026-01-31T12:00:00",
-            "must be a date and time with its offset, such as 2026-01-31T12:00:00+01:00",
+            transcribed("2026-01-31T12:00:00+01:00"),
         ),
         ({"format": "lines"}, "a\nb", ""),
     ],
 )
-def test_a_value_is_judged_by_its_declaration(field: Any, value: Any, refusal: str) -> None:
+def test_a_value_is_judged_by_its_declaration(field: Any, value: Any, refusal: str | Transcribed) -> None:
     problems: list[Problem] = []
     assert refusal_of(read_field("x", field, "x", problems), from_json(value)) == refusal
     assert not problems
@@ -81,7 +82,7 @@ def test_a_run_takes_only_one_of_the_choices() -> None:
     assert run_local(definition, {"x": "S"}).error is None
     error = run_local(definition, {"x": "XL"}).error
     assert error is not None
-    assert error.message == 'input \'x\' must be one of "S", "M"'
+    assert error.message == transcribed("'x'", '"S", "M"')
 
 
 def test_at_level_1_inputs_with_these_keys_stay_what_the_original_ignored() -> None:
@@ -93,5 +94,5 @@ def test_a_value_that_the_leader_cannot_read_is_left_to_the_worker() -> None:
     assert bind is not None
     given = object_of([(codec.encode("x"), Reference(b"a" * 32, 70_000, 0xDB).encoded())])
     assert bind_beside_references(bind, given) == given
-    with pytest.raises(RequestInvalid, match="must be one of"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         bind_beside_references(bind, codec.encode({"x": ""}))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.durations import DurationInvalid, format_duration, parse_duration, parse_duration_or_days
 
 
@@ -46,16 +47,16 @@ def test_level_2_has_days_and_weeks(text: str, hours: float):
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("3 days", "write 5s, 1h30m, 3d or 2w, not '3 days'"),
-        ("P3D", "not 'P3D'"),
-        ("20000w", "'20000w' is longer than 292 years"),
-        ("9" * 30 + "h", "is longer than 292 years"),
+        ("3 days", transcribed("5s", "'3")),
+        ("P3D", transcribed("P3D")),
+        ("20000w", transcribed("20000w")),
+        ("9" * 30 + "h", transcribed()),
     ],
 )
-def test_level_2_says_what_is_wrong_with_a_duration(text: str, says: str):
+def test_level_2_says_what_is_wrong_with_a_duration(text: str, says: Transcribed):
     with pytest.raises(DurationInvalid) as caught:
         parse_duration_or_days(text)
-    assert says in str(caught.value)
+    assert str(caught.value) == says
 
 
 @pytest.mark.parametrize(

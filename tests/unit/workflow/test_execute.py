@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.definition import Definition
 from workflow.errors import StepFailed
@@ -88,14 +89,14 @@ def test_an_edge_to_nowhere_is_refused_and_nothing_runs():
     result = run_local(define({"nodes": [node("a")], "edges": [{"source": "a", "target": "x"}]}))
     assert (result.stage, result.node_results) == ("load", {})
     assert result.error is not None
-    assert result.error.message == "edge 0 leads to an unknown node: 'x'"
+    assert result.error.message == transcribed("0", "'x'")
 
 
 def test_an_edge_from_nowhere_is_told_as_a_cycle_with_the_true_reason_beside_it():
     with pytest.raises(GraphInvalid) as refused:
         check_graph(define({"nodes": [node("a")], "edges": [{"source": "x", "target": "a"}]}))
     assert refused.value.text == CYCLE_TEXT
-    assert "comes from an unknown node" in refused.value.problems[0].message
+    assert refused.value.problems[0].message == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -423,9 +424,9 @@ def test_settings_are_read_from_the_names_of_the_configuration():
         ("a",),
         True,
     )
-    with pytest.raises(ValueError, match="unknown setting 'colour'"):
+    with pytest.raises(ValueError, check=transcribed("colour")):
         Settings.from_config({"colour": 1})
-    with pytest.raises(ValueError, match='max_execution_time must be a text with its unit, such as "10m"'):
+    with pytest.raises(ValueError, check=transcribed("max_execution_time")):
         Settings.from_config({"max_execution_time": 600})
 
 
@@ -436,7 +437,7 @@ def test_randomness_belongs_to_the_execution_and_the_step():
 
 
 def test_without_a_clock_a_step_that_needs_one_fails():
-    with pytest.raises(StepFailed, match="no clock"):
+    with pytest.raises(StepFailed, check=transcribed()):
         Services().now()
 
 
@@ -451,5 +452,5 @@ def test_a_variable_of_the_context_hides_a_constant():
 
 
 def test_effect_classes_are_a_closed_set():
-    with pytest.raises(ValueError, match="unknown effect class"):
+    with pytest.raises(ValueError, check=transcribed()):
         custom("x", nothing, "maybe")

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.expressions import (
     EngineCrash,
     EvalContext,
@@ -32,20 +33,20 @@ def test_a_text_may_have_its_limit_and_not_a_character_more():
     assert evaluate_value('"' + "x" * (compiler.length_max - 2) + '"', context()) == "x" * (
         compiler.length_max - 2
     )
-    with pytest.raises(LimitExceeded, match="expression too long: 65537 characters"):
+    with pytest.raises(LimitExceeded, check=transcribed("65537")):
         evaluate_value('"' + "x" * (compiler.length_max - 1) + '"', context())
 
 
 def test_parentheses_nest_to_their_limit():
     depth = arithmetic.depth_max - 1
     assert evaluate_value("(" * depth + "1" + ")" * depth + "+1", context()) == 2.0
-    with pytest.raises(LimitExceeded, match="too deeply nested"):
+    with pytest.raises(LimitExceeded, check=transcribed()):
         evaluate_value("(" * (depth + 1) + "1" + ")" * (depth + 1) + "+1", context())
 
 
 def test_alternatives_nest_to_a_limit():
     assert evaluate_condition("||".join(["false"] * 100 + ["true"]), context())
-    with pytest.raises(LimitExceeded, match="too deeply nested"):
+    with pytest.raises(LimitExceeded, check=transcribed()):
         evaluate_condition("||".join(["false"] * 200), context())
 
 
@@ -53,7 +54,7 @@ def test_evaluation_steps_are_bounded(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(parts, "steps_max", 1000)
     rows = context({"a": [1.0] * 40})
     assert evaluate_value("sum(map(item.a, 1))", rows) == 40.0
-    with pytest.raises(LimitExceeded, match="too many evaluation steps"):
+    with pytest.raises(LimitExceeded, check=transcribed()):
         evaluate_value("map(item.a, map(variables.item.a, 1))", rows)
 
 
@@ -61,7 +62,7 @@ def test_terms_that_are_looked_at_again_and_again_count_as_steps(monkeypatch: py
     """Where the last field is missing, the original looks at it twice as often for each further term."""
     monkeypatch.setattr(parts, "steps_max", 1000)
     text = " && ".join([f"!isNull(item.f{number})" for number in range(14)])
-    with pytest.raises(LimitExceeded, match="too many evaluation steps"):
+    with pytest.raises(LimitExceeded, check=transcribed()):
         evaluate_condition(text, context({f"f{number}": 1.0 for number in range(13)}))
 
 
@@ -119,7 +120,7 @@ def test_map_takes_rows_of_csv():
 def test_a_failing_evaluation_names_the_expression():
     with pytest.raises(EvalError, match="could not evaluate expression: nope"):
         evaluate_value("  nope ", context(1.0))
-    with pytest.raises(EvalError, match="could not evaluate condition: isNull"):
+    with pytest.raises(EvalError, check=transcribed("isNull")):
         evaluate_condition("isNull(item.x)", context({}))
 
 

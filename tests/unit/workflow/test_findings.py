@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.definition import LoadError
 from workflow.execute import run_local
@@ -59,9 +60,9 @@ def test_a_port_that_a_type_never_takes_and_what_hangs_on_it() -> None:
             "edges": [edge("a", "b", "true"), edge("b", "c")],
         }
     )
-    assert found["edges[0].sourceHandle"] == "number step 'a' never takes the port 'true'"
-    assert "never runs" in found["nodes[1]"]
-    assert "never runs" in found["nodes[2]"]
+    assert found["edges[0].sourceHandle"] == transcribed("'a'", "true")
+    assert found["nodes[1]"] == transcribed()
+    assert found["nodes[2]"] == transcribed()
 
 
 def test_a_switch_takes_its_output_paths() -> None:
@@ -74,7 +75,7 @@ def test_a_switch_takes_its_output_paths() -> None:
 
 def test_a_reference_to_what_runs_later_at_level_1() -> None:
     nodes = [node("a", "expression", expression="node.b + 1"), node("b", "number", value=1)]
-    assert "runs after this step" in warnings({"nodes": nodes, "edges": [edge("a", "b")]})["nodes[0].data"]
+    assert warnings({"nodes": nodes, "edges": [edge("a", "b")]})["nodes[0].data"] == transcribed()
     assert warnings({"nodes": nodes, "edges": [edge("b", "a")]}) == {}
 
 
@@ -84,7 +85,7 @@ def test_a_field_that_is_nearly_the_name_of_another() -> None:
         node("n", "number", value=1),
     ]
     (found,) = warnings({"nodes": nodes, "edges": [edge("n", "a")]}).items()
-    assert found == ("nodes[0].data.feild", "unknown field 'feild' is passed over; did you mean 'field'?")
+    assert found == ("nodes[0].data.feild", transcribed("feild", "field"))
 
 
 def test_a_timeout_port_without_a_timeout_at_level_2() -> None:
@@ -94,8 +95,8 @@ def test_a_timeout_port_without_a_timeout_at_level_2() -> None:
         "edges": [edge("a", "b", "timeout")],
     }
     found = warnings(payload)
-    assert "it has no timeout" in found["edges[0].sourceHandle"]
-    assert "never runs" in found["nodes[1]"]
+    assert found["edges[0].sourceHandle"] == transcribed()
+    assert found["nodes[1]"] == transcribed()
     payload["nodes"][0]["data"]["timeout"] = "1h"
     assert warnings(payload) == {}
 
@@ -112,10 +113,7 @@ REASON = {"why": "{{ input.comment }}"}
 def test_a_merge_that_earlier_versions_gave_the_result_of_a_dead_port() -> None:
     refused = [edge("boss", "no", "rejected"), edge("head", "no", "rejected")]
     (text,) = warnings(level2([*ASKED, node("no", "set", values=REASON)], ESCALATED, *refused)).values()
-    assert text == (
-        "nothing is wrong in a new workflow; in one that was made for version 0.1, look at 'no': its input is what the "
-        "first live edge brings, and was the result of 'boss' there, also when its port 'rejected' was not taken"
-    )
+    assert text == (transcribed("'no'", "boss", "rejected"))
     assert warnings(level2([*ASKED, node("no", "set", values={"ok": False})], ESCALATED, *refused)) == {}
 
 
@@ -157,7 +155,7 @@ def test_a_step_that_takes_all_inputs_has_changed_with_any_dead_port() -> None:
     (text,) = warnings(
         level2(nodes, edge("boss", "all", "rejected"), edge("boss", "all", "approved"))
     ).values()
-    assert "it gets only what live edges bring, and got the result of 'boss' there" in text
+    assert text == transcribed("boss")
 
 
 @pytest.mark.parametrize(("inputs", "changed"), [("none", False), ("first", False), ("all", True)])
@@ -276,9 +274,8 @@ def test_days_have_no_zone_but_where_a_step_waits_for_one() -> None:
 
 
 def test_a_delay_until_what_is_no_time() -> None:
-    assert (
-        "'s' fails: 'soon' is not a date"
-        in warnings(level2([node("s", "delay", until="soon")]))["nodes[0].data.until"]
+    assert warnings(level2([node("s", "delay", until="soon")]))["nodes[0].data.until"] == transcribed(
+        "'s'", "soon"
     )
     assert warnings(level2([node("s", "delay", until="{{ inputs.at }}")])) == {}
 
@@ -288,17 +285,17 @@ def test_a_delay_until_what_is_no_time() -> None:
     [
         (
             "formatDate(now(), 'YYYY-MM-DD')",
-            """'YYYY-MM-DD' is a pattern of another library; write "%Y-%m-%d\"""",
+            transcribed("YYYY-MM-DD", "%Y-%m-%d"),
         ),
-        ("now().formatDate('dd.MM.yyyy')", 'write "%d.%m.%Y"'),
-        ("formatDate(now(), '%H:%M', 'Asia/Bankok')", "did you mean 'Asia/Bangkok'?"),
-        ("dateAdd(now(), 1, 'fortnight')", "unknown unit 'fortnight'"),
+        ("now().formatDate('dd.MM.yyyy')", transcribed("%d.%m.%Y")),
+        ("formatDate(now(), '%H:%M', 'Asia/Bankok')", transcribed("Asia/Bangkok")),
+        ("dateAdd(now(), 1, 'fortnight')", transcribed("fortnight")),
     ],
 )
-def test_a_pattern_a_zone_and_a_unit_that_are_none(expression: str, text: str) -> None:
+def test_a_pattern_a_zone_and_a_unit_that_are_none(expression: str, text: Transcribed) -> None:
     found = warnings(level2([node("s", "expression", expression=expression)]))["nodes[0].data"]
     assert found.startswith("'s' fails: ")
-    assert text in found
+    assert found == text
 
 
 def test_a_key_that_refuses_every_start() -> None:
@@ -316,7 +313,7 @@ def test_a_time_with_a_zone_beside_it_is_clear() -> None:
     assert warnings(level2([node("s", "expression", expression=parsed)])) == {}
     assert warnings(level2([node("s", "delay", until="2030-03-01T09:00", zone="Europe/Berlin")])) == {}
     found = warnings(level2([node("s", "delay", until="2030-03-01T09:00", zone="Europe/Berln")]))
-    assert "did you mean 'Europe/Berlin'?" in found["nodes[0].data.until"]
+    assert found["nodes[0].data.until"] == transcribed("Europe/Berlin")
 
 
 @pytest.mark.parametrize("name", ["timeout_s", "schedule_to_start_s", "heartbeat_s"])
@@ -456,7 +453,7 @@ def test_two_steps_on_one_key_of_the_cache_without_a_path() -> None:
     ]
     flat = {"language": 2, "nodes": nodes, "edges": [edge("v", "s")]}
     (text,) = warnings(flat).values()
-    assert "no path orders" in text
+    assert text == transcribed()
     assert warnings({**flat, "edges": [edge("v", "s"), edge("s", "g")]}) == {}
 
 
@@ -497,14 +494,14 @@ def test_a_link_to_an_approval_that_takes_a_login(data: dict[str, Any], found: b
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        ({"needed": 0}, "must be at least 1"),
-        ({"needed": 21}, "must be at most 20"),
-        ({"needed": 1.5}, "must be a whole number"),
-        ({"needed": "{{ 2 }}"}, "takes no template"),
-        ({"not_starter": "yes"}, "must be true or false"),
-        ({"not_starter": "{{ true }}"}, "takes no template"),
+        ({"needed": 0}, transcribed()),
+        ({"needed": 21}, transcribed("20")),
+        ({"needed": 1.5}, transcribed()),
+        ({"needed": "{{ 2 }}"}, transcribed()),
+        ({"not_starter": "yes"}, transcribed()),
+        ({"not_starter": "{{ true }}"}, transcribed()),
     ],
 )
-def test_how_many_decide_is_known_from_the_workflow(data: dict[str, Any], problem: str) -> None:
-    with pytest.raises(LoadError, match=problem):
+def test_how_many_decide_is_known_from_the_workflow(data: dict[str, Any], problem: Transcribed) -> None:
+    with pytest.raises(LoadError, check=problem):
         load(level2([node("boss", "approval", **data)]))

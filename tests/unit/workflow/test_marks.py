@@ -11,6 +11,7 @@ from jsonschema import Draft202012Validator
 
 from node.coordinator.checking import check_payload
 from node.coordinator.compiler import needs_of
+from tests.transcripts import Transcribed, transcribed
 from workflow.classes.changes import changes_of_marks
 from workflow.classes.reads import NOTHING, Reads, flows_of
 from workflow.classes.way import COMPUTED, Exit, checked_marks, way_of
@@ -81,24 +82,24 @@ def test_items_that_have_a_class_do_not_become_personal() -> None:
 @pytest.mark.parametrize(
     ("more", "said"),
     [
-        ({"subject": "node.a"}, "sees inputs only"),
-        ({"subject": "inputs.a + now()"}, r"now\(\) is not"),
-        ({"subject": "{{ inputs.a }}"}, "write it without"),
-        ({"subject": "'ann@example.org'"}, "never erased"),
-        ({"subject": ["inputs.a"] * 17}, "limit: 16"),
-        ({"class": "health"}, "not at the workflow"),
-        ({"inputs": {"a": {"class": "x" * 33}}}, "inputs.a.class: must be the name"),
-        ({"inputs": {"a": {"class": ["none", "health"]}}}, "stands alone"),
-        ({"inputs": {"a": {"class": list("abcdefgh")}}}, "9 classes"),
-        ({"nodes": [computes("a", "1", "Health")]}, "must be the name"),
-        ({"nodes": [computes("a", "1") | {"subject": "item"}]}, "at a for_each"),
-        ({"nodes": [step("a", "fail", **{"class": "health"})]}, "beside the step's id"),
-        ({"nodes": [step("a", "for_each", subject="inputs.a")]}, "sees item and index only"),
-        ({"nodes": [step("a", "approval", form={"a": {"class": "health"}})]}, "unknown field"),
+        ({"subject": "node.a"}, transcribed()),
+        ({"subject": "inputs.a + now()"}, transcribed()),
+        ({"subject": "{{ inputs.a }}"}, transcribed()),
+        ({"subject": "'ann@example.org'"}, transcribed()),
+        ({"subject": ["inputs.a"] * 17}, transcribed("limit: 16")),
+        ({"class": "health"}, transcribed()),
+        ({"inputs": {"a": {"class": "x" * 33}}}, transcribed("inputs.a.class")),
+        ({"inputs": {"a": {"class": ["none", "health"]}}}, transcribed()),
+        ({"inputs": {"a": {"class": list("abcdefgh")}}}, transcribed("9")),
+        ({"nodes": [computes("a", "1", "Health")]}, transcribed()),
+        ({"nodes": [computes("a", "1") | {"subject": "item"}]}, transcribed()),
+        ({"nodes": [step("a", "fail", **{"class": "health"})]}, transcribed()),
+        ({"nodes": [step("a", "for_each", subject="inputs.a")]}, transcribed()),
+        ({"nodes": [step("a", "approval", form={"a": {"class": "health"}})]}, transcribed()),
     ],
 )
-def test_a_wrong_mark_is_refused(more: Json, said: str) -> None:
-    with pytest.raises(LoadError, match=said):
+def test_a_wrong_mark_is_refused(more: Json, said: Transcribed) -> None:
+    with pytest.raises(LoadError, check=said):
         load(workflow(**MARKED) | more)
 
 
@@ -127,7 +128,7 @@ def test_a_wrong_mark_that_an_earlier_release_has_stored_loads_and_is_not_valid(
 
 
 def test_validate_says_that_a_class_of_a_step_alone_may_be_an_editors() -> None:
-    assert "did you mean 'personal'" in warned(computes("a", "1", "persnal"))["nodes[0].class"]
+    assert warned(computes("a", "1", "persnal"))["nodes[0].class"] == transcribed("personal")
 
 
 def test_level_1_passes_marks_over_and_says_where_they_go() -> None:
@@ -252,9 +253,9 @@ def test_validate_warns_of_what_stays_readable(kind: str, field: str, value: Any
 
 def test_validate_warns_of_data_that_nobody_would_find() -> None:
     assert "no `subject`" in warned(computes("a", "1", "health"))["nodes[0].class"]
-    assert "not declared" in warned(**MARKED | {"subject": "inputs.emial"})["subject"]
+    assert warned(**MARKED | {"subject": "inputs.emial"})["subject"] == transcribed()
     loop = step("l", "for_each", items="{{ inputs.rows }}", subject="item")
-    assert "never erased" in warned(loop, computes("a", "1"), edges="l>a>item")["nodes[0]"]
+    assert warned(loop, computes("a", "1"), edges="l>a>item")["nodes[0]"] == transcribed()
 
 
 def test_a_subject_follows_its_input_to_a_new_name() -> None:
@@ -268,9 +269,9 @@ def test_changes_of_marks_are_told_with_steps_that_let_go_first() -> None:
         computes("b", "input", "none"), computes("a", "input", ["none"]), subject=["inputs.email"]
     )
     assert [line.partition(";")[0] for line in changes_of_marks(before, after)] == [
-        "class of step b is none, and the step has changed",
-        'class of step a: not given -> "none"',
-        'class of input iban: "payment" -> not given',
+        transcribed("b"),
+        transcribed('-> "none"'),
+        transcribed("iban", '"payment" ->'),
     ]
     assert changes_of_marks(before, before) == changes_of_marks(None, {"language": 2, "nodes": [7]}) == []
     assert len(changes_of_marks(before, before | {"language": 1})) == 3

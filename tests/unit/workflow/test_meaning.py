@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.transcripts import transcribed
 from thaiyyal.names import split_name
 from workflow.versions.calls import Call, InputChanges, calls_in, input_changes, why_broken
 from workflow.versions.difference import difference
@@ -79,7 +80,7 @@ def test_an_input_is_newly_required_when_it_loses_its_default():
     changes = input_changes(before, after)
     assert changes == InputChanges(("b",), ("c",))
     assert why_broken(Call("s", "w", None, frozenset("ab")), changes) == ""
-    assert why_broken(Call("s", "w", None, frozenset("ac")), changes) == "does not give b and still gives c"
+    assert why_broken(Call("s", "w", None, frozenset("ac")), changes) == transcribed("b", "c")
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.moments import is_date_time, read_mail_date, read_moment
 
 
@@ -74,7 +75,7 @@ def test_the_date_of_a_mail_needs_a_zone_that_says_its_offset() -> None:
         "Sat, 31 Jan 2026 12:00 CET (Paris)",
         "Sat Jan 31 12:00:00 CET 2026",
     ):
-        with pytest.raises(ValueError, match="the zone 'CET' says no offset"):
+        with pytest.raises(ValueError, check=transcribed("CET")):
             read_mail_date(text)
     for text in ("", "31.12.2026 10:00", "31 Jan 2026 12:00:00 +9999"):
         with pytest.raises(ValueError):

@@ -16,6 +16,7 @@ from node.coordinator.other_code import Node, fitted
 from node.coordinator.state.breakers import destinations
 from node.errors import RequestInvalid
 from node.worker.means import Means
+from tests.transcripts import transcribed
 from workflow.findings import findings
 from workflow.node_labels import stand_in
 from workflow.payload import LoadError, load
@@ -57,7 +58,7 @@ def test_every_segment_gets_the_labels_beside_its_own_and_stays_as_it_is(level: 
 
 @both_levels
 def test_a_step_cannot_require_another_value_than_its_workflow(level: int) -> None:
-    with pytest.raises(LoadError, match=r"nodes\[0\].policy.labels: 'code' is '41' here"):
+    with pytest.raises(LoadError, check=transcribed("nodes[0].policy.labels", "code", "'41'")):
         load(chain(level, {**ONE, "policy": {"labels": {"code": "41"}}}))
     load(chain(level, {**ONE, "policy": {"labels": {"prefer:zone": "a"}}}, labels={"prefer:zone": "b"}))
 
@@ -100,7 +101,7 @@ def test_a_step_is_repeated_only_if_all_nodes_with_the_labels_allow_it(
 def test_a_step_that_writes_in_the_new_code_is_not_hedged() -> None:
     compiled = language_compiler()(chain(2, {**OWN, "policy": {"hedge": True}}))
     fitted(compiled.control, compiled.python_steps, [node("read")])
-    with pytest.raises(RequestInvalid, match="may write"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         fitted(compiled.control, compiled.python_steps, [node("write")])
 
 

@@ -20,6 +20,7 @@ from node.features.migrations.bridge import bridge_of
 from node.worker.means import Means
 from node.worker.user_steps import adapt
 from tests.described_packages import acme, one_step, query, querying
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal.contract.describing import describe_step
 from thaiyyal.contract.fields import Code
 from thaiyyal.step_types import describe
@@ -102,16 +103,16 @@ def test_the_key_means_nothing_in_a_workflow_without_steps_of_a_package(key: str
 @pytest.mark.parametrize(
     ("pins", "said"),
     [
-        ({"acme": "2.0"}, "packages add acme==2.0`, or name a version that it has: 1.10.0, 1.9.0"),
-        ({"acme": ">=1"}, "must be one version"),
-        ({"acme": 1.9}, "must be one version"),
-        ({"acme": "1.9.0"}, "has no step type acme.send; 1.10.0 has it"),
-        ({"acmee": "1.9.0"}, "has no package 'acmee'"),
-        (["acme==1.9.0"], "must be an object"),
+        ({"acme": "2.0"}, transcribed("acme==2.0", "1.10.0, 1.9.0")),
+        ({"acme": ">=1"}, transcribed()),
+        ({"acme": 1.9}, transcribed()),
+        ({"acme": "1.9.0"}, transcribed("acme.send", "1.10.0")),
+        ({"acmee": "1.9.0"}, transcribed("acmee")),
+        (["acme==1.9.0"], transcribed()),
     ],
 )
-def test_a_wrong_pin_is_refused_with_what_to_do(pins: Any, said: str) -> None:
-    assert said in refusal(one_step("acme.send") | {"packages": pins})
+def test_a_wrong_pin_is_refused_with_what_to_do(pins: Any, said: Transcribed) -> None:
+    assert refusal(one_step("acme.send") | {"packages": pins}) == said
 
 
 def test_a_loaded_type_stays_the_modules_unless_its_package_is_named() -> None:
@@ -168,7 +169,7 @@ def test_wrong_fields_are_refused_at_both_levels_and_in_a_task(workflow: dict[st
 
 
 def test_no_template_gives_all_arguments_where_one_is_fixed() -> None:
-    assert "sql and connection as fixed" in refusal(one_step("task", step="acme.query", args="{{ inputs }}"))
+    assert refusal(one_step("task", step="acme.query", args="{{ inputs }}")) == transcribed("sql")
     assert ran(one_step("task", step="acme.shout", args="{{ inputs }}"), text="x").ok
 
 
@@ -188,7 +189,7 @@ def test_a_template_is_checked_when_it_is_filled_in_and_its_value_is_not_shown()
     error = ran(workflow, n="hunter2").error
     assert error is not None
     assert (error.code, error.retryable) == ("invalid_data", False)
-    assert error.message.endswith("acme.query: limit: must be a whole number, not a text")
+    assert error.message == transcribed("acme.query", "limit")
 
 
 def test_what_an_edge_brings_is_checked_too() -> None:
@@ -218,8 +219,8 @@ def test_an_edge_is_checked_also_where_the_function_sees_all_inputs(function: An
 def test_a_misspelt_type_is_looked_for_in_the_packages() -> None:
     for level in (1, 2):
         text = json.dumps(one_step("acme.qery") | {"language": level})
-        assert "did you mean 'acme.query'" in check_payload(text, packages=SHELF).error
-        assert "needs a cluster that has it" in check_payload(text).error
+        assert check_payload(text, packages=SHELF).error == transcribed("acme.query")
+        assert check_payload(text).error == transcribed()
 
 
 def test_a_field_that_the_result_does_not_have_is_warned_of() -> None:
@@ -227,8 +228,8 @@ def test_a_field_that_the_result_does_not_have_is_warned_of() -> None:
     read = '[node.a.rows[0].x, node["a"].cuont, node.a?.row, node.a.keys(), node.a.error]'
     workflow["nodes"].append({"id": "b", "type": "expression", "data": {"expression": read}})
     assert [each.message for each in check_payload(json.dumps(workflow), packages=SHELF).warnings] == [
-        "the result of 'a' has no field 'cuont'; did you mean 'count'?",
-        "the result of 'a' has no field 'row'; did you mean 'rows'?",
+        transcribed("'a'", "cuont", "count"),
+        transcribed("'a'", "row", "rows"),
     ]
 
 
@@ -244,7 +245,7 @@ def test_with_load_a_mistyped_field_is_a_warning_and_code_is_as_fixed() -> None:
     fed = querying() | {"edges": [{"source": "a", "target": "b"}]}
     fed["nodes"].append({"id": "b", "type": "first"})
     own["first"] = adapt(describe(first, name="first"))
-    assert "an edge would give sql" in check_payload(json.dumps(fed), own).error
+    assert check_payload(json.dumps(fed), own).error == transcribed("sql")
 
 
 @pytest.mark.parametrize("say_so", [[], [True], [True, False]])

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.definition import LoadError
 from workflow.execute import run_local
 from workflow.inputs import InputsInvalid, bind_inputs
@@ -96,7 +97,7 @@ def test_a_required_input_that_is_missing_fails_before_anything_runs():
     definition = load(workflow(inputs={"amount": {"type": "number", "required": True}}))
     result = run_local(definition)
     assert result.error is not None
-    assert result.error.message == "input 'amount' is required"
+    assert result.error.message == transcribed("amount")
     assert result.node_results == {}
 
 
@@ -105,7 +106,7 @@ def test_inputs_of_the_wrong_type_are_all_named():
     with pytest.raises(InputsInvalid) as refused:
         bind_inputs(definition, {"amount": True, "ok": 1.0, "other": []})
     assert [problem.path for problem in refused.value.problems] == ["inputs.amount", "inputs.ok"]
-    assert refused.value.text == "input 'amount' must be of type number, not boolean"
+    assert refused.value.text == transcribed("amount", "number", "boolean")
 
 
 @pytest.mark.parametrize("inputs", [[], "x", {"amount": 5}, {"amount": {"colour": "red"}}])
@@ -129,7 +130,7 @@ def test_a_declaration_that_cannot_hold_is_refused(spec: Any, path: str):
 
 @pytest.mark.parametrize("level", [0, 3, "2", True, 1.5, []])
 def test_an_unknown_language_level_is_refused(level: Any):
-    with pytest.raises(LoadError, match="language: must be 1 or 2"):
+    with pytest.raises(LoadError, check=transcribed()):
         load(workflow(language=level))
 
 
@@ -143,5 +144,5 @@ def test_level_1_has_no_bytes():
 
 
 def test_a_number_beyond_float64_is_no_input_of_level_1():
-    with pytest.raises(InputsInvalid, match="too big for language level 1"):
+    with pytest.raises(InputsInvalid, check=transcribed()):
         bind_inputs(load(workflow()), {"n": from_json({"deep": [10**400]})})

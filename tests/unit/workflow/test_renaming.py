@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_null_fields import OWN
 from tests.unit.workflow.level2.test_null_fields import given as data_without
 from workflow.level2.grammar import compile_expression
@@ -85,9 +86,7 @@ def test_what_cannot_be_read_stays_and_is_told_where_it_may_name_the_step() -> N
     data, left = changed("set", {"values": {"a": ["{{ node.old + }}"], "b": "{{ node.other + }}"}})
     assert data == {"values": {"a": ["{{ node.old + }}"], "b": "{{ node.other + }}"}}
     assert len(left) == 1
-    assert left[0].startswith(
-        "nodes[1].data.values.a[0]: may still have an old id in it, as it cannot be read: expected a value"
-    )
+    assert left[0] == transcribed("nodes[1].data.values.a[0]")
 
 
 @pytest.mark.parametrize(

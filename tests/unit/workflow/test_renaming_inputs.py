@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.renaming import with_inputs_renamed
 
 
@@ -61,18 +62,18 @@ SETS_N = {"id": "b", "type": "variable", "data": {"var_name": "n", "var_op": "se
 
 
 @pytest.mark.parametrize(
-    ("workflow", "doubt"),
+    "workflow",
     [
-        (reading("inputs"), "as a whole"),
-        (reading("inputs[input]"), "as a whole"),
-        (reading("inputs.keys()"), "as a whole"),
-        (reading("inputs.n +"), "cannot be read"),
-        (reading("variables.n", SETS_N), "a step sets that name"),
-        (reading("context.n", language=1), "level 1 cannot name"),
+        reading("inputs"),
+        reading("inputs[input]"),
+        reading("inputs.keys()"),
+        reading("inputs.n +"),
+        reading("variables.n", SETS_N),
+        reading("context.n", language=1),
     ],
 )
-def test_what_cannot_follow_is_named_and_stays(workflow: dict[str, Any], doubt: str) -> None:
+def test_what_cannot_follow_is_named_and_stays(workflow: dict[str, Any]) -> None:
     changed, (left,) = with_inputs_renamed(workflow, {"n": "a b"})
     assert changed == workflow
     assert left.path == "nodes[0].data.expression"
-    assert doubt in left.message
+    assert left.message == transcribed()

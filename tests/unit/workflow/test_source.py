@@ -6,6 +6,7 @@ import codecs
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.places import Place
 from workflow.source import SourceInvalid, decode_text, read_source
 
@@ -31,9 +32,7 @@ def test_a_text_is_the_same_in_whatever_encoding_it_was_saved(content: bytes) ->
 
 
 def test_an_encoding_that_cannot_be_known_is_not_guessed() -> None:
-    with pytest.raises(
-        SourceInvalid, match=r"line 2 is not UTF-8 text \(byte 0xe4\): save the file as UTF-8"
-    ):
+    with pytest.raises(SourceInvalid, check=transcribed("2", "UTF-8", "0xe4")):
         decode_text(TEXT.encode("cp1252"))
 
 
@@ -58,9 +57,9 @@ def test_what_begins_as_json_does_is_json_and_all_else_yaml() -> None:
     assert read_source("{a: 1}", "yaml").value == {"a": 1}
     assert read_source('{"a": "\\ud83d\\ude00"}', "yaml").value == {"a": "😀"}  # no YAML, but JSON
     for text, form in (("{a: 1}", None), ("a: 1", "json"), ('{"a": NaN}', None)):
-        with pytest.raises(SourceInvalid, match="not JSON"):
+        with pytest.raises(SourceInvalid, check=transcribed()):
             read_source(text, form)  # type: ignore[arg-type]
-    with pytest.raises(SourceInvalid, match="line 2, column 7: not JSON: there is no number -Infinity"):
+    with pytest.raises(SourceInvalid, check=transcribed("2", "7", "-Infinity")):
         read_source('{"a": "NaN",\n "b": -Infinity}')
     for text in ("[" * 100_000, '{"a": ' + "9" * 5000 + "}"):
         with pytest.raises(SourceInvalid):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.values import (
     Bytes,
     Int64,
@@ -123,7 +124,7 @@ def test_indented_json_leaves_empty_containers_on_one_line():
 
 
 def test_a_number_that_json_cannot_write_is_refused_with_the_words_of_go():
-    with pytest.raises(ValueError, match=r"^json: unsupported value: NaN$"):
+    with pytest.raises(ValueError, check=transcribed("NaN")):
         json_form([math.nan])
 
 

@@ -10,6 +10,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.transcripts import Transcribed, transcribed
 from workflow import yaml_text
 from workflow.places import Place
 from workflow.yaml_text import YamlInvalid, read_yaml
@@ -84,7 +85,7 @@ def test_who_loses_zeros_at_the_front_of_a_number_is_told() -> None:
     found = read_yaml("nodes:\n  - data: {zip: 01067}\n")
     (warning,) = found.warnings
     assert (warning.path, warning.place) == ("nodes[0].data.zip", Place(2, 17))
-    assert "01067 is read as the number 1067" in warning.message
+    assert warning.message == transcribed("01067", "1067")
     assert not read_yaml("[0, 0.5, '01067', 10]").warnings
 
 
@@ -108,54 +109,56 @@ def test_aliases_cannot_make_a_few_lines_gigabytes() -> None:
     lines = ["a0: &a0 [lol, lol, lol, lol, lol, lol, lol, lol, lol, lol]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 20)]
     message, place = refusal("\n".join(lines))
-    assert "aliases written out" in message
+    assert message == transcribed()
     assert place.line < 8
 
 
 def test_a_value_that_contains_itself_is_refused() -> None:
-    assert "no end" in refusal("a: &a [*a]")[0]
+    assert refusal("a: &a [*a]")[0] == transcribed()
 
 
 def test_depth_is_bounded_through_aliases_too() -> None:
     assert value_of("[" * 100 + "]" * 100) is not None
-    assert "levels deep" in refusal("[" * 101 + "]" * 101)[0]
+    assert refusal("[" * 101 + "]" * 101)[0] == transcribed()
     text = f"a: &a {'[' * 60}{']' * 60}\nb: {'[' * 60}*a{']' * 60}"
-    assert "levels deep" in refusal(text)[0]
+    assert refusal(text)[0] == transcribed()
 
 
 def test_a_key_that_is_given_twice_is_refused_with_both_lines() -> None:
     message, place = refusal("id: a\ntype: number\nid: b\n")
-    assert message == "'id' is given twice in one mapping, in lines 1 and 3"
+    assert message == transcribed("'id'", "1", "3")
     assert place == Place(3, 1)
 
 
 @pytest.mark.parametrize(
-    ("text", "part", "place"),
+    ("text", "expected", "place"),
     [
-        ("a:\n\tb: 1\n", "a tab: lines are indented by spaces", Place(2, 1)),
-        ("a: 1\n---\nb: 1\n", "second document", Place(2, 1)),
-        ("condition: > 50", "put it in quotes", Place(1, 14)),
-        ("value: {{ inputs.x }}", "begins with {{ looks like a mapping: put it in quotes", Place(1, 9)),
-        ("value: {{ inputs.x }} baht", "begins with {{ looks like a mapping: put it in quotes", Place(1, 9)),
-        ("value: != 5", "!= is a tag", Place(1, 8)),
-        ("value: *x", "*x stands for what &x names, and nothing does", Place(1, 8)),
-        ("value: @x", "cannot begin with @", Place(1, 8)),
-        ("value: 'x\n\n", "the quote that opens in line 1 is not closed", Place(3, 1)),
-        ("a:\xa02\nb: 3", "no-break space", Place(2, 2)),
-        ("a: 1\n b: 2", "indented as its neighbours", Place(2, 3)),
-        ("a: .nan", "JSON has no number .nan", Place(1, 4)),
-        ("a: !!python/name:os.system x", "!!python/name:os.system is a tag", Place(1, 4)),
-        ("a: !!python/object/apply:os.getcwd []", "is a tag", Place(1, 4)),
-        ("a: \x00", "U+0000", Place(1, 4)),
-        ("? [1, 2]\n: x", "a key must be a text", Place(1, 3)),
-        ("?\n: x", "a key is missing", Place(1, 2)),
-        ("<<: 3", "and this is none", Place(1, 5)),
-        ("a: " + "9" * 5000, "digits at most", Place(1, 4)),
+        ("a:\n\tb: 1\n", transcribed(), Place(2, 1)),
+        ("a: 1\n---\nb: 1\n", transcribed(), Place(2, 1)),
+        ("condition: > 50", transcribed(), Place(1, 14)),
+        ("value: {{ inputs.x }}", transcribed(), Place(1, 9)),
+        ("value: {{ inputs.x }} baht", transcribed(), Place(1, 9)),
+        ("value: != 5", transcribed("!="), Place(1, 8)),
+        ("value: *x", transcribed("*x"), Place(1, 8)),
+        ("value: @x", transcribed("@"), Place(1, 8)),
+        ("value: 'x\n\n", transcribed("1"), Place(3, 1)),
+        ("a:\xa02\nb: 3", transcribed(), Place(2, 2)),
+        ("a: 1\n b: 2", transcribed(), Place(2, 3)),
+        ("a: .nan", transcribed(".nan"), Place(1, 4)),
+        ("a: !!python/name:os.system x", transcribed("!!python/name:os.system"), Place(1, 4)),
+        ("a: !!python/object/apply:os.getcwd []", transcribed(), Place(1, 4)),
+        ("a: \x00", transcribed("U+0000"), Place(1, 4)),
+        ("? [1, 2]\n: x", transcribed(), Place(1, 3)),
+        ("?\n: x", transcribed(), Place(1, 2)),
+        ("<<: 3", transcribed(), Place(1, 5)),
+        ("a: " + "9" * 5000, transcribed(), Place(1, 4)),
     ],
 )
-def test_what_is_wrong_is_told_with_its_place_and_what_helps(text: str, part: str, place: Place) -> None:
+def test_what_is_wrong_is_told_with_its_place_and_what_helps(
+    text: str, expected: Transcribed, place: Place
+) -> None:
     message, found = refusal(text)
-    assert part in message
+    assert message == expected
     assert found == place
 
 

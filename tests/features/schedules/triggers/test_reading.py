@@ -15,6 +15,7 @@ from node.features.schedules.triggers import reader, state
 from node.features.schedules.triggers.questions import BeginElsewhere
 from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, slice_of
 from tests.features.schedules.triggers.rig import ACME, world
+from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from workflow import codec
 
@@ -90,7 +91,7 @@ async def test_while_runs_have_no_room_nothing_is_read_or_written(tmp_path, turn
         assert 1000 < count == len(w.servers.acknowledged) <= 1064
         assert (trigger.state, trigger.why) == (
             "held_back",
-            "1000 runs wait for their turn (concurrency.max: 1)",
+            transcribed("1000", "1"),
         )
         assert (len(await w.started(10.0)), len(w.cluster.entries)) == (count, entries)
         assert len(w.servers.queue) >= 2000 - count - 256
@@ -131,7 +132,7 @@ async def test_a_refused_message_is_a_failed_execution_that_holds_it(tmp_path):
         [x] = [x for x in w.executions() if x.id == lines[1].execution_id]
         assert (x.error.code, codec.decode(x.context)) == ("message_refused", {"schedule_event": {"di": "b"}})
         assert [each["execution_id"] for each in w.schedules.told()] == [x.id]
-        with pytest.raises(Conflict, match="fork it with others"):
+        with pytest.raises(Conflict, check=transcribed()):
             await w.cluster.coordinator.operate(x.id, Retry(), key="k")
 
 
@@ -191,7 +192,7 @@ async def test_a_person_says_whether_positions_hold_for_other_fields(tmp_path):
 
         w.servers.append("a")
         assert await put({"topic": "x"}) == await put({"topic": "x", "poll_s": 5}) == ["a"]
-        with pytest.raises(Conflict, match=r"topic of acme\.topic would change"):
+        with pytest.raises(Conflict, check=transcribed("acme.topic")):
             await put({"topic": "y"})
         assert await put({"topic": "y"}, "keep") == ["a"]
         assert await put({"topic": "z"}, "forget") == ["a", "a"]
@@ -251,7 +252,7 @@ async def test_partitions_are_shared_by_the_nodes_that_fit_and_stay_when_the_lea
         w.cluster.elect("v2")
         assert (await nodes(), w.servers.readings) == (["v1", "v2", "v3"], readings)
         await w.put("topic", {"node_labels": {"zone": "a"}})
-        assert (await w.trigger()).why == "no node takes the queue 'default' and has the label zone=a"
+        assert (await w.trigger()).why == transcribed("default", "zone=a")
         assert not w.servers.readings
 
 
@@ -272,7 +273,7 @@ async def test_a_tenant_with_connect_rules_is_read_only_behind_walls(tmp_path, m
         await w.put("queue")
         monkeypatch.setattr(w.cluster.coordinator.leader.dispatching.ruled, "has_walls", lambda *_: True)
         await asyncio.sleep(2.0)
-        assert (await w.trigger()).why.startswith("v1 has no walls")
+        assert (await w.trigger()).why == transcribed("v1")
         assert not w.servers.readings
 
 
@@ -282,7 +283,7 @@ async def test_too_many_partitions_are_told(tmp_path, monkeypatch):
     async with world(tmp_path) as w:
         w.servers.topic = {name: [] for name in "012"}
         await w.put("topic")
-        assert (await w.trigger()).why == "it has 3 partitions (limit: 2)"
+        assert (await w.trigger()).why == transcribed("3", "2")
 
 
 @virtual
@@ -371,7 +372,7 @@ async def test_where_messages_are_known_to_be_equal_a_break_doubles_and_does_not
 async def test_a_misspelt_beginning_costs_no_position(tmp_path):
     async with world(tmp_path) as w:
         await w.put("topic")
-        with pytest.raises(Conflict, match=r"stays where it is.*no such beginning"):
+        with pytest.raises(Conflict, check=transcribed()):
             await w.schedules.ask(BeginElsewhere("default", "s", None, "earlist", None, "1"))
         w.servers.append("a")
         assert await w.started() == ["a"]

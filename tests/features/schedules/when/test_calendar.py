@@ -19,6 +19,7 @@ from node.features.schedules.when import (
     rule_of,
     spread_of,
 )
+from tests.transcripts import Transcribed, transcribed
 from workflow.level2.zones import zone_of
 
 OFFICE = {
@@ -104,7 +105,7 @@ def test_a_new_schedule_does_not_start_on_the_open_day_that_has_passed() -> None
     rule = rule_of({"cron": "0 8 9 * *"})
     made = due_after(rule, calendar_of(OFFICE), "previous_open", Mark("2027-01-08T12:00"), 0)
     assert made is not None
-    assert made.closed == "closed on Saturdays; the last open time before it had passed"
+    assert made.closed == transcribed("Saturdays")
     assert made.start == made.time
 
 
@@ -115,7 +116,7 @@ def test_an_open_time_stays() -> None:
 
 def test_a_day_without_holidays_to_know_has_a_note() -> None:
     assert due("2029-12-31", "02:00", "skip").note == ""
-    assert due("2030-01-01", "02:00", "skip").note == "closed days are known until 2029-12-31 only"
+    assert due("2030-01-01", "02:00", "skip").note == transcribed("2029-12-31")
 
 
 def test_a_moved_time_goes_by_the_clocks_of_its_day() -> None:
@@ -147,34 +148,36 @@ def test_a_closure_can_last_to_the_end_of_a_day(to: str) -> None:
 @pytest.mark.parametrize(
     ("data", "path", "text"),
     [
-        ([], "", "is an object with open, closed, until"),
-        ({"holidays": []}, "holidays", "is unknown"),
-        ({"open": "MON-FRI"}, "open", "is a list of weekdays"),
-        ({"open": []}, "open", "at least one"),
-        ({"open": ["MON", "DAY"]}, "open[1]", 'not "DAY"'),
-        ({"closed": "2027-01-01"}, "closed", "is a list"),
-        ({"closed": ["2027-01-01"]}, "closed[0]", "is an object with on, from, to, why"),
-        ({"closed": [{}]}, "closed[0].from", "is missing"),
-        ({"closed": [{"from": "2027-01-01"}]}, "closed[0].to", "is missing"),
-        ({"closed": [{"on": "2027-01-01", "to": "2027-01-02"}]}, "closed[0]", 'either "on"'),
-        ({"closed": [{"on": "2027-01-01T08:00"}]}, "closed[0].on", "is a day"),
-        ({"closed": [{"on": "2027-01-01"}, {"on": "2027-02-29"}]}, "closed[1].on", "on no calendar"),
-        ({"closed": [{"from": "2027-01-02", "to": "2027-01-01"}]}, "closed[0].to", "is not after"),
+        ([], "", transcribed("until")),
+        ({"holidays": []}, "holidays", transcribed()),
+        ({"open": "MON-FRI"}, "open", transcribed()),
+        ({"open": []}, "open", transcribed()),
+        ({"open": ["MON", "DAY"]}, "open[1]", transcribed('not "DAY"')),
+        ({"closed": "2027-01-01"}, "closed", transcribed()),
+        ({"closed": ["2027-01-01"]}, "closed[0]", transcribed("from, to, why")),
+        ({"closed": [{}]}, "closed[0].from", transcribed()),
+        ({"closed": [{"from": "2027-01-01"}]}, "closed[0].to", transcribed()),
+        ({"closed": [{"on": "2027-01-01", "to": "2027-01-02"}]}, "closed[0]", transcribed()),
+        ({"closed": [{"on": "2027-01-01T08:00"}]}, "closed[0].on", transcribed()),
+        ({"closed": [{"on": "2027-01-01"}, {"on": "2027-02-29"}]}, "closed[1].on", transcribed()),
+        ({"closed": [{"from": "2027-01-02", "to": "2027-01-01"}]}, "closed[0].to", transcribed()),
         (
             {"closed": [{"from": "2027-01-01", "to": "2027-01-02T08:00Z"}]},
             "closed[0].to",
-            "leave out the offset",
+            transcribed(),
         ),
-        ({"closed": [{"on": "2027-01-01", "why": "x" * 201}]}, "closed[0].why", "at most 200"),
-        ({"closed": [{"on": "2027-01-01"}] * 10_001}, "closed", "closed_max is 10000"),
-        ({"until": 2029}, "until", "not 2029"),
+        ({"closed": [{"on": "2027-01-01", "why": "x" * 201}]}, "closed[0].why", transcribed("200")),
+        ({"closed": [{"on": "2027-01-01"}] * 10_001}, "closed", transcribed("10000")),
+        ({"until": 2029}, "until", transcribed("2029")),
     ],
 )
-def test_what_is_wrong_with_a_calendar_is_said_with_its_place(data: Any, path: str, text: str) -> None:
+def test_what_is_wrong_with_a_calendar_is_said_with_its_place(
+    data: Any, path: str, text: Transcribed
+) -> None:
     with pytest.raises(WhenInvalid) as refused:
         calendar_of(data)
     assert refused.value.path == path
-    assert text in str(refused.value)
+    assert str(refused.value) == text
 
 
 CLOSURES = st.lists(st.tuples(st.integers(0, DAYS * 24), st.integers(1, 100)), max_size=8)

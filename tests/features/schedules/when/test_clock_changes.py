@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from node.features.schedules.when import Mark, Rule, mark_at, rule_of
 from node.features.schedules.when.rules import Cron
+from tests.transcripts import transcribed
 from workflow.level2.zones import zone_of
 
 CHANGES = [
@@ -175,12 +176,10 @@ def test_what_people_find_odd_is_said() -> None:
     assert told({"cron": "30 2 * * *", **berlin}, "2027-03-28") == [
         ("03:00+0200", "02:30 does not exist on this day: 03:00")
     ]
-    assert told({"cron": "30 2 * * *", **berlin}, "2027-10-31") == [
-        ("02:30+0200", "02:30 comes twice on this day: due once")
-    ]
+    assert told({"cron": "30 2 * * *", **berlin}, "2027-10-31") == [("02:30+0200", transcribed("02:30"))]
     assert told({"cron": "30 2-3 * * *", **berlin}, "2027-10-31") == [
-        ("02:30+0200", "02:30 comes twice on this day: this is the first time"),
-        ("02:30+0100", "02:30 comes twice on this day: this is the second time"),
+        ("02:30+0200", transcribed("02:30")),
+        ("02:30+0100", transcribed("02:30")),
         ("03:30+0100", ""),
     ]
     apia = rule_of({"every": "1d", "from": "2011-12-01T02:00", "zone": "Pacific/Apia"})
@@ -193,4 +192,4 @@ def test_what_people_find_odd_is_said() -> None:
         for due in (hours.after(Mark("2027-03-28T00:00")), hours.after(Mark("2027-03-28T12:00")))
         if due
     ]
-    assert notes == ["the clocks went forward since the last time", ""]
+    assert notes == [transcribed("forward"), ""]

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.features.schedules.when import Mark, WhenInvalid, check, rule_of
+from tests.transcripts import Transcribed, transcribed
 
 
 def due(cron: str, start: str = "2027-01-01T00:00", count: int = 3) -> list[str]:
@@ -76,33 +77,33 @@ def test_an_expression_is_read_as_it_is_pasted(pasted: str) -> None:
 @pytest.mark.parametrize(
     ("cron", "text"),
     [
-        ("0 25 * * *", 'the hour is 0 to 23, not "25"'),
-        ("0 24 * * *", "midnight is 0"),
-        ("0 0 31 feb *", "never comes: the month feb has no day 31"),
-        ("0 0 30 2 *", "never comes: the month 2 has no day 30"),
-        ("0 0 * MON *", 'the month is 1 to 12, or JAN to DEC, not "MON"'),
-        ("0 0 15W * *", 'the day "15W" cannot be given'),
-        ("0 0 * * L", "FRIL is the last Friday"),
-        ("*/90 * * * *", '{"every": "90m"}'),
-        ("*/0 * * * *", 'a number from 1 behind the "/"'),
-        ("H 2 * * *", "Jenkins"),
-        ("0 2 * *", "this has 4"),
-        ("2 o'clock", "write five fields"),
-        ("", "is empty"),
-        ("0 " * 300, "at most 500"),
-        (5, "write text in quotes, not 5"),
-        (["0 2 * * *"], "write text in quotes"),
-        ("@reboot", "@reboot has no time"),
-        ("@fortnightly", "there are @hourly, @daily"),
-        ("@every 90m", 'write {"every": "90m"}'),
-        ("every day at 2", "write five fields"),
-        ("rate(5 minutes)", 'write {"every": "5 minutes"}'),
-        ("CRON_TZ=Asia/Tokyo 0 2 * * *", '"zone": "Asia/Tokyo"'),
-        ("0 2 * * * root /usr/bin/backup --all", 'write only the five fields: "0 2 * * *"'),
+        ("0 25 * * *", transcribed('the hour is 0 to 23, not "25"')),
+        ("0 24 * * *", transcribed()),
+        ("0 0 31 feb *", transcribed("feb", "31")),
+        ("0 0 30 2 *", transcribed("2", "30")),
+        ("0 0 * MON *", transcribed('the month is 1 to 12, or JAN to DEC, not "MON"')),
+        ("0 0 15W * *", transcribed("15W")),
+        ("0 0 * * L", transcribed()),
+        ("*/90 * * * *", transcribed('{"every": "90m"}')),
+        ("*/0 * * * *", transcribed()),
+        ("H 2 * * *", transcribed("Jenkins")),
+        ("0 2 * *", transcribed("4")),
+        ("2 o'clock", transcribed()),
+        ("", transcribed()),
+        ("0 " * 300, transcribed("500")),
+        (5, transcribed("5")),
+        (["0 2 * * *"], transcribed()),
+        ("@reboot", transcribed()),
+        ("@fortnightly", transcribed("@hourly, @daily")),
+        ("@every 90m", transcribed('"90m"}')),
+        ("every day at 2", transcribed()),
+        ("rate(5 minutes)", transcribed('"5')),
+        ("CRON_TZ=Asia/Tokyo 0 2 * * *", transcribed('"zone": "Asia/Tokyo"')),
+        ("0 2 * * * root /usr/bin/backup --all", transcribed("0 2 * * *")),
     ],
 )
-def test_what_is_wrong_is_said(cron: object, text: str) -> None:
-    assert text in refusal(cron)
+def test_what_is_wrong_is_said(cron: object, text: Transcribed) -> None:
+    assert refusal(cron) == text
 
 
 @pytest.mark.parametrize(
@@ -126,7 +127,7 @@ def test_what_is_wrong_is_said(cron: object, text: str) -> None:
     ],
 )
 def test_expressions_of_other_tools_are_translated(foreign: str, write: str) -> None:
-    assert refusal(foreign) == f"is in the form of another tool: {write}"
+    assert refusal(foreign) == transcribed(write)
     due(write.split('"')[1])
 
 
@@ -135,15 +136,15 @@ def test_expressions_of_other_tools_are_translated(foreign: str, write: str) -> 
     [
         (
             "30 0 2 * * *",
-            'Seconds, here 30, cannot be said: at most one start a minute. The nearest is "0 2 * * *"',
+            transcribed("30", "0 2 * * *"),
         ),
-        ("0 0 2 ? * MON 2027", "A year, here 2027, cannot be said"),
-        ("0 0 2 13 * FRI", "other tools where both fit: that cannot be said"),
-        ("0 0 2 L-3 * ?", 'the day "L-3" cannot be given'),
+        ("0 0 2 ? * MON 2027", transcribed("2027")),
+        ("0 0 2 13 * FRI", transcribed()),
+        ("0 0 2 L-3 * ?", transcribed("L-3")),
     ],
 )
-def test_what_five_fields_cannot_say_is_said(foreign: str, text: str) -> None:
-    assert text in refusal(foreign)
+def test_what_five_fields_cannot_say_is_said(foreign: str, text: Transcribed) -> None:
+    assert refusal(foreign) == text
 
 
 def test_a_rule_that_does_not_come_within_ten_years_is_refused() -> None:
@@ -153,7 +154,7 @@ def test_a_rule_that_does_not_come_within_ten_years_is_refused() -> None:
         "0 0 */31 * MON#5",
         "0 0 */29 2 MON",
     ):  # the fifth Monday is never the first; the next in 2038
-        with pytest.raises(WhenInvalid, match="not due within the next ten years"):
+        with pytest.raises(WhenInvalid, check=transcribed()):
             check(rule_of({"cron": never}), now)
 
 

@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.features.schedules.when import Mark, Rule, WhenInvalid, check, describe, mark_at, rule_of, time_of
+from tests.transcripts import Transcribed, transcribed
 
 DATES = st.datetimes(datetime.fromisoformat("2020-01-01"), datetime.fromisoformat("2030-01-01"))
 NOW = datetime.fromisoformat("2027-01-10T12:34:56Z").timestamp()
@@ -36,7 +37,7 @@ def test_months_are_counted_from_the_first_day() -> None:
     assert due(when) == ["2027-01-31T08:00", "2027-02-28T08:00", "2027-03-31T08:00", "2027-04-30T08:00"]
     after = rule_of(when).after(Mark("2027-02-01T00:00"))
     assert after is not None
-    assert after[2] == "February has no day 31: the last one"
+    assert after[2] == transcribed("February", "31")
     leap = due({"every": "1y", "from": "2024-02-29T08:00"}, count=2)
     assert leap == ["2027-02-28T08:00", "2028-02-29T08:00"]
 
@@ -91,50 +92,50 @@ def test_a_listed_time_can_be_the_second_of_two() -> None:
     second = rule.after(first[0])
     assert second is not None
     assert second[1] - first[1] == 3600
-    assert first[2] == "02:30 comes twice on this day: due once"
+    assert first[2] == transcribed("02:30")
     assert rule.after(second[0]) is None
 
 
 @pytest.mark.parametrize(
     ("when", "path", "text"),
     [
-        ({}, "when", "needs one of cron, every, at"),
-        ({"cron": "0 2 * * *", "every": "1d"}, "when", "not cron and every"),
-        ({"cron": "0 2 * * *", "from": "2027-01-01"}, "when.from", "does not go with 'cron'"),
-        ({"every": "1d"}, "when.from", "is missing"),
-        ({"every": "30s", "from": "2027-01-01"}, "when.every", "the least is 1m"),
-        ({"every": "15", "from": "2027-01-01"}, "when.every", "write 15m, 6h"),
-        ({"every": "3M", "from": "2027-01-01"}, "when.every", "3m for minutes or 3mo for months"),
-        ({"every": "1d12h", "from": "2027-01-01"}, "when.every", "mixes"),
-        ({"every": "11y", "from": "2027-01-01"}, "when.every", "longer than ten years"),
+        ({}, "when", transcribed("cron, every, at")),
+        ({"cron": "0 2 * * *", "every": "1d"}, "when", transcribed("every")),
+        ({"cron": "0 2 * * *", "from": "2027-01-01"}, "when.from", transcribed("cron")),
+        ({"every": "1d"}, "when.from", transcribed()),
+        ({"every": "30s", "from": "2027-01-01"}, "when.every", transcribed()),
+        ({"every": "15", "from": "2027-01-01"}, "when.every", transcribed("6h")),
+        ({"every": "3M", "from": "2027-01-01"}, "when.every", transcribed("3m", "3mo")),
+        ({"every": "1d12h", "from": "2027-01-01"}, "when.every", transcribed()),
+        ({"every": "11y", "from": "2027-01-01"}, "when.every", transcribed()),
         (
             {"every": "1d", "from": "04.01.2027"},
             "when.from",
-            'write a time as 2027-01-04T08:00, not "04.01.2027"',
+            transcribed("2027-01-04T08:00", "04.01.2027"),
         ),
-        ({"every": "1d", "from": "2027-02-29T08:00"}, "when.from", "on no calendar"),
-        ({"every": "1d", "from": "0027-01-01"}, "when.from", "the year"),
-        ({"every": "1d", "from": "2127-01-01"}, "when", "not due within the next ten years"),
-        ({"at": []}, "when.at", "a list of times"),
-        ({"at": ["2027-01-11", 5]}, "when.at[1]", "not 5"),
-        ({"at": ["2027-01-11"] * 1001}, "when.at", "at_max is 1000"),
+        ({"every": "1d", "from": "2027-02-29T08:00"}, "when.from", transcribed()),
+        ({"every": "1d", "from": "0027-01-01"}, "when.from", transcribed()),
+        ({"every": "1d", "from": "2127-01-01"}, "when", transcribed()),
+        ({"at": []}, "when.at", transcribed()),
+        ({"at": ["2027-01-11", 5]}, "when.at[1]", transcribed("5")),
+        ({"at": ["2027-01-11"] * 1001}, "when.at", transcribed("1000")),
         (
             {"at": ["2027-01-11T08:00", "2027-01-11T08:00:30"]},
             "when.at",
-            "two times in the minute of 2027-01-11T08:00",
+            transcribed("2027-01-11T08:00"),
         ),
-        ({"at": ["2027-01-09T08:00"]}, "when.at", "no time that is still to come"),
-        ({"cron": "0 2 * * *", "zone": "Europe/Berlni"}, "when.zone", "did you mean 'Europe/Berlin'?"),
-        ({"cron": "0 2 * * *", "zone": "PST"}, "when.zone", "America/Los_Angeles"),
-        ({"cron": "0 2 * * *", "zone": "UTC+2"}, "when.zone", '"Etc/GMT-2" for UTC+2'),
-        ({"cron": "0 2 * * *", "zone": "berlin"}, "when.zone", "Europe/Berlin"),
-        ({"cron": "0 2 * * *", "zone": None}, "when.zone", "not None"),
+        ({"at": ["2027-01-09T08:00"]}, "when.at", transcribed()),
+        ({"cron": "0 2 * * *", "zone": "Europe/Berlni"}, "when.zone", transcribed("Europe/Berlin")),
+        ({"cron": "0 2 * * *", "zone": "PST"}, "when.zone", transcribed("America/Los_Angeles")),
+        ({"cron": "0 2 * * *", "zone": "UTC+2"}, "when.zone", transcribed("Etc/GMT-2", "UTC+2")),
+        ({"cron": "0 2 * * *", "zone": "berlin"}, "when.zone", transcribed("Europe/Berlin")),
+        ({"cron": "0 2 * * *", "zone": None}, "when.zone", transcribed()),
     ],
 )
-def test_what_is_wrong_is_said_with_its_place(when: dict[str, Any], path: str, text: str) -> None:
+def test_what_is_wrong_is_said_with_its_place(when: dict[str, Any], path: str, text: Transcribed) -> None:
     where, what = refusal(when)
     assert where == path
-    assert text in what
+    assert what == text
 
 
 @pytest.mark.parametrize("zone", ["europe/berlin", " Europe/Berlin ", "EUROPE/BERLIN"])

@@ -11,6 +11,7 @@ import pytest
 from node.api.replies import Reply
 from node.api.senders.challenges import challenge
 from node.api.senders.signatures import Scheme, SignatureInvalid
+from tests.transcripts import transcribed
 
 NOW = 1531420618.0
 SLACK = {  # docs.slack.dev, "url_verification"
@@ -56,7 +57,7 @@ def test_a_wrong_secret_shows_when_the_hook_is_set_up() -> None:
     assert text_of(ask(body=body, headers=signed, scheme="slack", secrets=["s3cret"])) == SLACK["challenge"]
     with pytest.raises(SignatureInvalid):
         ask(body=body, headers=signed, scheme="slack", secrets=["another"])
-    with pytest.raises(SignatureInvalid, match="no header x-hub-signature-256"):
+    with pytest.raises(SignatureInvalid, check=transcribed("x-hub-signature-256")):
         ask(headers={"x-github-event": "ping"}, scheme="github", secrets=["s3cret"])
 
 

@@ -14,6 +14,7 @@ from node.api.senders.events import (
     attributes_max,
     read_events,
 )
+from tests.transcripts import Transcribed, transcribed
 from workflow.values import Bytes
 
 ATTRIBUTES = {
@@ -115,7 +116,7 @@ def test_attributes_in_headers_are_decoded(sent: str, text: str) -> None:
 
 @pytest.mark.parametrize("subject", ["%C0%A0", "%ff"])
 def test_percent_codes_that_are_no_utf_8_are_refused(subject: str) -> None:
-    with pytest.raises(EventInvalid, match="ce-subject: has percent codes that are no UTF-8"):
+    with pytest.raises(EventInvalid, check=transcribed("ce-subject")):
         in_headers(subject=subject)
 
 
@@ -143,13 +144,11 @@ def test_a_batch_has_several_events_or_none(content_type: str) -> None:
     ]
     assert read() == []
     assert len(read(*[ATTRIBUTES] * 3, batch_max=3)) == 3
-    with pytest.raises(EventInvalid, match=r"4 events at once, and it may be 3 \(limit: batch_max\)"):
+    with pytest.raises(EventInvalid, check=transcribed("4", "3")):
         read(*[ATTRIBUTES] * 4, batch_max=3)
-    with pytest.raises(
-        EventInvalid, match=r"^\[1\]\.id: is missing; send, as a field of the event, what tells"
-    ):
+    with pytest.raises(EventInvalid, check=transcribed("[1].id")):
         read(ATTRIBUTES, {**ATTRIBUTES, "id": ""})
-    with pytest.raises(EventInvalid, match=r"^\[0\]: an event is an object, and this is number"):
+    with pytest.raises(EventInvalid, check=transcribed("[0]", "number")):
         read(5)
 
 
@@ -165,43 +164,43 @@ def test_headers_of_the_event_count_for_nothing_beside_one_in_the_body() -> None
 
 @pytest.mark.parametrize("name", ["id", "source", "type", "specversion"])
 def test_what_every_event_needs_is_named_with_the_way_to_send_it(name: str) -> None:
-    with pytest.raises(EventInvalid, match=f"^ce-{name}: is missing; send, as a header, ") as caught:
+    with pytest.raises(EventInvalid, check=transcribed("ce-", name)) as caught:
         in_headers(**{name: None})
     assert caught.value.path == f"ce-{name}"
     for value in (None, ""):
-        with pytest.raises(EventInvalid, match=f"^{name}: is missing; send, as a field of the event, "):
+        with pytest.raises(EventInvalid, check=transcribed(name)):
             in_json(**{name: value})
 
 
 @pytest.mark.parametrize(
     ("more", "path", "told"),
     [
-        ({"specversion": "0.3"}, "specversion", "must be 1.0, not 0.3"),
-        ({"specversion": 1.0}, "specversion", "must be a text, not number"),
-        ({"id": 17}, "id", "must be a text, not number"),
-        ({"id": "a\nb"}, "id", "has a control character"),
-        ({"time": "2027-03-04"}, "time", "must be a time with its zone, as in 2027-03-04T05:06:07Z"),
-        ({"time": "2027-02-30T05:06:07Z"}, "time", "must be a time"),
-        ({"orderId": "1"}, "orderId", "small letters and digits"),
-        ({"order-id": "1"}, "order-id", "small letters and digits"),
-        ({"order": {"id": 1}}, "order", "a boolean, not object; other values belong into `data`"),
-        ({"rate": 0.5}, "rate", "a whole number"),
-        ({"source": "/" * 2049}, "source", "more than 2048 characters (limit: attribute_chars_max)"),
-        ({f"x{number}": "" for number in range(60)}, "", "up to 64 attributes (limit: attributes_max)"),
-        ({"data": 1, "data_base64": "AP8Q"}, "data_base64", "beside `data`"),
-        ({"data_base64": "AP8"}, "data_base64", "is no Base64"),
-        ({"data_base64": "ü"}, "data_base64", "is no Base64"),
-        ({"data_base64": 5}, "data_base64", "is no Base64"),
-        ({"data_base64": "eyJhIjo=", "datacontenttype": "a/b+json"}, "", "data_base64 is not JSON, as its type"),
+        ({"specversion": "0.3"}, "specversion", transcribed('0.3')),
+        ({"specversion": 1.0}, "specversion", transcribed('number')),
+        ({"id": 17}, "id", transcribed('number')),
+        ({"id": "a\nb"}, "id", transcribed()),
+        ({"time": "2027-03-04"}, "time", transcribed('2027-03-04T05:06:07Z')),
+        ({"time": "2027-02-30T05:06:07Z"}, "time", transcribed()),
+        ({"orderId": "1"}, "orderId", transcribed()),
+        ({"order-id": "1"}, "order-id", transcribed()),
+        ({"order": {"id": 1}}, "order", transcribed('object')),
+        ({"rate": 0.5}, "rate", transcribed()),
+        ({"source": "/" * 2049}, "source", transcribed('2048')),
+        ({f"x{number}": "" for number in range(60)}, "", transcribed('64')),
+        ({"data": 1, "data_base64": "AP8Q"}, "data_base64", transcribed()),
+        ({"data_base64": "AP8"}, "data_base64", transcribed()),
+        ({"data_base64": "ü"}, "data_base64", transcribed()),
+        ({"data_base64": 5}, "data_base64", transcribed()),
+        ({"data_base64": "eyJhIjo=", "datacontenttype": "a/b+json"}, "", transcribed('data_base64')),
     ],
 )  # fmt: skip
 def test_what_is_wrong_with_an_event_in_the_body_is_told(
-    more: dict[str, object], path: str, told: str
+    more: dict[str, object], path: str, told: Transcribed
 ) -> None:
     with pytest.raises(EventInvalid) as caught:
         in_json(**more)
     assert caught.value.path == path
-    assert told in str(caught.value)
+    assert str(caught.value) == told
 
 
 def test_an_event_at_its_limits_is_read() -> None:
@@ -211,22 +210,20 @@ def test_an_event_at_its_limits_is_read() -> None:
 
 
 @pytest.mark.parametrize(
-    ("headers", "body", "path", "told"),
+    ("headers", "body", "path"),
     [
-        ({"ce-my-extension": "1"}, b"", "ce-my-extension", "small letters and digits"),
-        ({"ce-data": "1"}, b"", "ce-data", "is no attribute's name"),
-        ({"ce-datacontenttype": "text/plain"}, b"", "ce-datacontenttype", "content-type is the type of the data"),
-        ({}, b'{"a": 1', "", "the body is not JSON, as its type says: "),
-        ({"content-type": "application/cloudevents+avro"}, b"", "content-type", "send application/cloudevents+json"),
-        ({"content-type": STRUCTURED}, b'{"id": 1', "", "the body is not JSON: "),
-        ({"content-type": STRUCTURED}, b"", "", "an event is an object, and this is null"),
+        ({"ce-my-extension": "1"}, b"", "ce-my-extension"),
+        ({"ce-data": "1"}, b"", "ce-data"),
+        ({"ce-datacontenttype": "text/plain"}, b"", "ce-datacontenttype"),
+        ({}, b'{"a": 1', ""),
+        ({"content-type": "application/cloudevents+avro"}, b"", "content-type"),
+        ({"content-type": STRUCTURED}, b'{"id": 1', ""),
+        ({"content-type": STRUCTURED}, b"", ""),
     ],
 )  # fmt: skip
-def test_what_is_wrong_with_a_request_is_told(
-    headers: dict[str, str], body: bytes, path: str, told: str
-) -> None:
+def test_what_is_wrong_with_a_request_is_told(headers: dict[str, str], body: bytes, path: str) -> None:
     sent = {f"ce-{name}": value for name, value in ATTRIBUTES.items()} | {"content-type": JSON} | headers
     with pytest.raises(EventInvalid) as caught:
         read_events(sent, body)
     assert caught.value.path == path
-    assert told in str(caught.value)
+    assert str(caught.value) == transcribed()

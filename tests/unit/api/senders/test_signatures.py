@@ -14,6 +14,7 @@ from node.api.senders.signatures import (
     check_scheme,
     signature_chars_max,
 )
+from tests.transcripts import Transcribed, transcribed
 
 
 class Request(NamedTuple):
@@ -105,7 +106,7 @@ def test_the_example_of_each_sender_passes(request_: Request) -> None:
 @pytest.mark.parametrize("request_", SIGNED, ids=named)
 def test_a_body_that_differs_by_one_byte_is_refused(request_: Request) -> None:
     for body in (request_.body + b"\n", request_.body[:-1], request_.body.replace(b"e", b"f", 1), b""):
-        with pytest.raises(SignatureInvalid, match="the sender has another secret, or something on the way"):
+        with pytest.raises(SignatureInvalid, check=transcribed()):
             request_.check(body=body)
 
 
@@ -122,7 +123,7 @@ def test_a_request_may_be_five_minutes_old_or_early_and_not_more(request_: Reque
     request_.check(late_s=-300)
     with pytest.raises(SignatureInvalid, match="signed 1h0m1s ago, and 5m0s are allowed"):
         request_.check(late_s=3601)
-    with pytest.raises(SignatureInvalid, match="signed 5m1s in the future"):
+    with pytest.raises(SignatureInvalid, check=transcribed("5m1s")):
         request_.check(late_s=-301)
 
 
@@ -133,9 +134,9 @@ def test_github_does_not_tell_when_it_has_signed() -> None:
 @pytest.mark.parametrize("request_", ALL, ids=named)
 def test_a_header_that_is_missing_there_twice_or_huge_is_named(request_: Request) -> None:
     for name, value in request_.headers.items():
-        with pytest.raises(SignatureInvalid, match=r"no header .*; give the secret to the sender as well"):
+        with pytest.raises(SignatureInvalid, check=transcribed()):
             request_.check(headers=dict.fromkeys(request_.headers))
-        with pytest.raises(SignatureInvalid, match=f"no header {name}"):
+        with pytest.raises(SignatureInvalid, check=transcribed(name)):
             request_.check(headers={name: None})
         with pytest.raises(SignatureInvalid):
             request_.check(headers={name: f"{value}, {value}"})
@@ -193,7 +194,7 @@ def test_svix_has_its_own_names_for_the_headers_of_standard_webhooks() -> None:
     own = {name.replace("webhook", "svix"): value for name, value in STANDARD.headers.items()}
     STANDARD.check(headers={**dict.fromkeys(STANDARD.headers), **own})
     with pytest.raises(
-        SignatureInvalid, match="no header svix-id, which belongs to svix-signature"
+        SignatureInvalid, check=transcribed("svix-id", "svix-signature")
     ):  # nothing of one and something of the other
         STANDARD.check(headers={**own, "webhook-signature": None, "svix-id": None})
 
@@ -201,7 +202,7 @@ def test_svix_has_its_own_names_for_the_headers_of_standard_webhooks() -> None:
 def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
     for sent in ("s3cret", "Bearer s3cret", "bearer s3cret"):
         check({"header": "Authorization"}, ["s3cret"], {"authorization": sent}, b"", 0)
-    with pytest.raises(SignatureInvalid, match="the header authorization has another secret"):
+    with pytest.raises(SignatureInvalid, check=transcribed("authorization")):
         check({"header": "Authorization"}, ["s3cret"], {"authorization": "Basic s3cret"}, b"", 0)
 
 
@@ -211,21 +212,21 @@ def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
         (
             "gitlab",
             ["s"],
-            'must be github, stripe, slack, standard-webhooks, or a header .*{"header": "X-Token"}',
+            transcribed("github, stripe, slack, standard-webhooks"),
         ),
-        (None, ["s"], "must be github"),
-        (["github"], ["s"], "must be github"),
-        ({"header": "X Token"}, ["s"], "must be github"),
-        ({"header": "X-Token", "hash": "md5"}, ["s"], "must be github"),
-        ("github", [], "needs a secret"),
-        ("github", ["s", ""], "is empty"),
-        ({"header": "X-Token"}, [""], "is empty"),
-        ("standard-webhooks", ["whsec_s"], "whsec_ and Base64"),
-        ("standard-webhooks", ["whsec_"], "is empty"),
+        (None, ["s"], transcribed("github")),
+        (["github"], ["s"], transcribed("github")),
+        ({"header": "X Token"}, ["s"], transcribed("github")),
+        ({"header": "X-Token", "hash": "md5"}, ["s"], transcribed("github")),
+        ("github", [], transcribed()),
+        ("github", ["s", ""], transcribed()),
+        ({"header": "X-Token"}, [""], transcribed()),
+        ("standard-webhooks", ["whsec_s"], transcribed()),
+        ("standard-webhooks", ["whsec_"], transcribed()),
     ],
 )
 def test_what_no_hook_can_be_signed_with_is_refused_when_it_is_written(
-    scheme: Any, secrets: list[str], told: str
+    scheme: Any, secrets: list[str], told: Transcribed
 ) -> None:
-    with pytest.raises(ValueError, match=told):
+    with pytest.raises(ValueError, check=told):
         check_scheme(scheme, secrets)

@@ -13,6 +13,7 @@ from node.errors import RequestInvalid, Unavailable
 from node.features.kv.questions import ListKv, PutKv
 from node.features.kv.state import CHANGES, VALUES
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.cluster.test_vault_keeper import Cluster
 from tests.unit.coordinator.rig import running
 from workflow import codec
@@ -47,7 +48,7 @@ async def test_a_value_that_only_looks_sealed_can_be_read(cluster: Cluster) -> N
     assert sealer is not None
     sealed = sealer.seal(codec.encode("secret"))
     assert await opening.values([sealed], "shop") == [codec.encode("secret")]
-    with pytest.raises(Unavailable, match="a key that the cluster does not have"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await opening.values([sealed], "open")
 
 
@@ -59,7 +60,7 @@ async def test_what_enters_is_readable_for_members_of_the_release_before(cluster
         "file": {"$bytes": "YQ==", "type": "text/plain"},
         "n": 2.0**70,
     }
-    with pytest.raises(RequestInvalid, match="cannot be kept"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         opening.for_members(codec.encode(10**400))
     level = 2
     assert opening.for_members(file) == file

@@ -23,6 +23,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import RequestInvalid
 from node.values.references import CHUNK_BYTES, MARK, Manifest, Reference, find, manifest_of, object_of
 from tests.cluster_rig import Links, MemoryCalls
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, spawns, start, waits
 from tests.unit.coordinator.rig import running
 from workflow import codec
@@ -238,7 +239,7 @@ def test_a_result_or_a_signal_that_names_what_is_not_stored_is_refused() -> None
     assert x.status == "failed"
     assert x.error is not None
     assert x.error.code == "result_invalid"
-    assert "is not stored" in x.error.message
+    assert x.error.message == transcribed()
 
 
 @pytest.mark.parametrize(

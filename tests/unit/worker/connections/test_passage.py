@@ -32,6 +32,7 @@ from tests.passage_rig import (
     passage,
     permit,
 )
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow.steps.base import Settings
 
@@ -56,7 +57,7 @@ async def test_an_address_is_judged_as_itself() -> None:
     async with passage(BANK) as rig:
         rig.visit("pay")
         assert await rig.is_reset(NAMED)
-        assert rig.refusals == [f"{NAMED}:{rig.port}: no rule permits it"]
+        assert rig.refusals == [transcribed(NAMED, rig.port)]
 
 
 @on_a_nodes_loop

@@ -16,6 +16,7 @@ from node.worker.proxies import read_proxies
 from node.worker.settings import WorkerSettings
 from tests.http_proxy import running_proxy
 from tests.passage_rig import LOCAL, SERVER, DoorRig, forbid, permit
+from tests.transcripts import transcribed
 from workflow.steps.base import HttpFailed, HttpRequest, Settings
 
 OTHER = "127.0.0.5"
@@ -112,7 +113,7 @@ async def test_behind_a_proxy_the_rules_are_asked_about_the_host_and_not_about_t
 
 @pytest.mark.parametrize("step", ["prepare", ""])
 async def test_only_the_http_step_of_a_task_is_told_addresses(rig: Rig, step: str) -> None:
-    with pytest.raises(StepRefused, match="none of this task"):
+    with pytest.raises(StepRefused, check=transcribed()):
         await rig.door.give(rig.visit("prepare"), step, "connect", f"http://bank.test:{rig.port}")
 
 

@@ -12,6 +12,7 @@ from node.worker.held import groups
 from node.worker.held.groups import Groups, NoGroups
 from node.worker.held.holding import size_offered
 from node.worker.held.machine import cpu_quota, memory_here
+from tests.transcripts import transcribed
 from workflow.messages import Size
 from workflow.resources import GIB, MIB
 
@@ -70,38 +71,36 @@ def test_a_container_with_version_1_sees_its_own_group_on_top_and_the_bound_abov
         },
     )
     assert (cpu_quota(process), memory_here(process)) == (0.5, 256 * MIB)
-    with pytest.raises(NoGroups, match="version 1: boot it with"):
+    with pytest.raises(NoGroups, check=transcribed()):
         Groups(process)
 
 
 def test_without_control_groups_it_is_the_machine(tmp_path):
     assert (cpu_quota(tmp_path), memory_here(tmp_path)) == (math.inf, MACHINE)
-    with pytest.raises(NoGroups, match="are mounted"):
+    with pytest.raises(NoGroups, check=transcribed()):
         Groups(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("path", "files", "why"),
+    ("path", "files"),
     [
-        ("/", {}, "not its own"),
-        ("/session", {"cgroup.type": "domain", "cgroup.procs": f"1\n{os.getpid()}"}, "not its own"),
-        ("/", {"cgroup.type": "domain", "cgroup.controllers": "memory pids"}, "lacks the controllers cpu:"),
+        ("/", {}),
+        ("/session", {"cgroup.type": "domain", "cgroup.procs": f"1\n{os.getpid()}"}),
+        ("/", {"cgroup.type": "domain", "cgroup.controllers": "memory pids"}),
         pytest.param(
             "/user.service/app.slice/node.service",
             {"cgroup.type": "domain", "cgroup.procs": str(os.getpid())},
-            "not its own",
             id="alone in a unit of the user's own systemd",
         ),
         pytest.param(
             "/",
             {"cgroup.type": "domain", "cgroup.procs": "1\n7\n9", "../7/stat": "7 (sh) S 0"},
-            "not its own",
             id="in a terminal that was opened in a container",
         ),
     ],
 )
 def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
-    tmp_path, monkeypatch, path, files, why
+    tmp_path, monkeypatch, path, files
 ):
     monkeypatch.setattr(groups, "_SYSTEMD", tmp_path)
     files = {
@@ -114,7 +113,7 @@ def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
     parents = {"self/stat": "9 (a) b) R 7", "7/stat": "7 (sh) S 1"}
     process = process_in(tmp_path, f"0::{path}", {"groups": "/ cgroup2 rw"}, parents | placed)
     before = set(tmp_path.rglob("*"))
-    with pytest.raises(NoGroups, match=why):
+    with pytest.raises(NoGroups, check=transcribed()):
         Groups(process)
     assert set(tmp_path.rglob("*")) == before
 

@@ -14,6 +14,7 @@ from cli.wall_options import with_walls
 from node.worker.settings import WorkerSettings
 from node.worker.walls.folders import FolderRefused, Folders
 from node.worker.walls.view import View, of_modules, problem_of
+from tests.transcripts import Transcribed, transcribed
 
 
 def make(root: Path, *names: str) -> None:
@@ -89,19 +90,21 @@ def test_a_folder_below_an_offer_is_opened_and_made(
 @pytest.mark.parametrize(
     ("offer", "folder", "why"),
     [
-        ("files/{tenant}", "files/bank", "--wall-write"),
-        ("files/{tenant}", "files/shop2", "--wall-write"),
-        ("files/{tenant}", "files/shop/../bank", "--wall-write"),
-        ("files/{tenant}", "files/shop/link", "a link or a file"),
-        ("files/{tenant}", "files/shop/link/new", "a link or a file"),
-        ("state", "state", "the node's own files"),
-        ("state", "state/data/payloads", "the node's own files"),
-        ("app", "app/json", "runs programs"),
-        ("/", "/etc", "belongs to the system"),
+        ("files/{tenant}", "files/bank", transcribed("--wall-write")),
+        ("files/{tenant}", "files/shop2", transcribed("--wall-write")),
+        ("files/{tenant}", "files/shop/../bank", transcribed("--wall-write")),
+        ("files/{tenant}", "files/shop/link", transcribed()),
+        ("files/{tenant}", "files/shop/link/new", transcribed()),
+        ("state", "state", transcribed()),
+        ("state", "state/data/payloads", transcribed()),
+        ("app", "app/json", transcribed()),
+        ("/", "/etc", transcribed()),
     ],
 )
-def test_other_folders_are_refused_with_the_reason(tmp_path: Path, offer: str, folder: str, why: str) -> None:
-    with pytest.raises(FolderRefused, match=why):
+def test_other_folders_are_refused_with_the_reason(
+    tmp_path: Path, offer: str, folder: str, why: Transcribed
+) -> None:
+    with pytest.raises(FolderRefused, check=why):
         folders_in(tmp_path, offer).open(os.path.join(tmp_path, folder), "shop")
     assert not (tmp_path / "files/bank/new").exists()
 

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from tests.unit.workflow.level2.test_http import Server, services
 from workflow.findings import findings
@@ -114,7 +115,7 @@ def test_what_an_expression_writes_is_part_of_the_address(expression: str, sent:
 
 
 def test_an_expression_that_fails_is_told_with_its_place() -> None:
-    with pytest.raises(StepFailed, match=r"unknown name 'nothing'.* \(at character 7 of: \"a\" \+ nothing"):
+    with pytest.raises(StepFailed, check=transcribed("7", '"a" + nothing')):
         asked('https://h/{{ "a" + nothing }}')
 
 
@@ -122,7 +123,7 @@ def test_an_expression_that_fails_is_told_with_its_place() -> None:
     "value", [".", "..", "../../admin", "%2e%2E", "a/../b", "..\\x", ["..", "x"], ["a", "%2e%2e"]]
 )
 def test_a_value_cannot_lead_to_another_path(value: Any) -> None:
-    with pytest.raises(StepFailed, match="would lead to another place"):
+    with pytest.raises(StepFailed, check=transcribed()):
         asked("https://h/users/{{ inputs.x }}/orders", x=value)
 
 
@@ -159,12 +160,10 @@ def warnings(url: str) -> list[str]:
 
 def test_validate_warns_of_values_that_may_be_more_than_one_part() -> None:
     (path,) = warnings("https://h/repos/{{ inputs.repo }}/issues")
-    assert path.startswith(
-        "nodes[0].data.url: {{ inputs.repo }} is one part of the path: a / in it is sent as %2F"
-    )
+    assert path == transcribed("nodes[0].data.url")
     assert '{{ split(inputs.repo, "/") }}' in path
     (query,) = warnings("https://h/x?page=1{{ inputs.filters }}")
-    assert "a & in it is sent as %26" in query
+    assert query == transcribed()
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from node.values.error_texts import normal_text
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.level2.beginnings import beginning_of, element_text
 from workflow.steps.base import RunState, StepFailed
@@ -66,34 +67,34 @@ def test_results(kind: str, data: dict[str, Any], given: Any, expected: Any) -> 
 @pytest.mark.parametrize(
     ("kind", "data", "given", "message"),
     [
-        ("map", {"expression": "item"}, "text", "map needs an array, got text"),
-        ("map", {"field": "n"}, [1], "takes field 'n' of objects, got number"),
-        ("map", {"expression": "item.x"}, [{"x": 1}, {}], "map.expression at element 1"),
-        ("filter", {"condition": "item"}, [1], "must give true or false, this gives number"),
-        ("sort", {}, [1, "a"], "sort.order"),
-        ("sort", {"key": "item.k"}, [{"k": 1}, {"k": "a"}], "sort.key"),
-        ("group_by", {"field": "g", "aggregate": "sum", "value_field": "x"}, [{"g": 1}], "adds up field 'x', which"),
-        ("expression", {"expression": "missing + 1"}, {}, "at character 1"),
-        ("condition", {"condition": "input + 1"}, 1, "must give true or false"),
-        ("switch", {"cases": [{"when": "input > 5", "output_path": "p"}]}, 1, "no case of the switch holds"),
-        ("slice", {}, 5, "slice needs an array"),
-        ("set", {"values": {"x": "{{ input.y }}"}}, {}, "set: "),
-        ("delay", {"duration": "{{ input }}"}, "soon", "delay: duration must be a duration"),
-        ("log", {"message": "{{ null }}"}, 1, "log: message is null"),
-        ("sort", {"order": "{{ input }}"}, "up", "sort: order must be one of asc, desc"),
+        ("map", {"expression": "item"}, "text", transcribed('map', 'text')),
+        ("map", {"field": "n"}, [1], transcribed("'n'")),
+        ("map", {"expression": "item.x"}, [{"x": 1}, {}], transcribed('map.expression at element 1')),
+        ("filter", {"condition": "item"}, [1], transcribed()),
+        ("sort", {}, [1, "a"], transcribed('sort.order')),
+        ("sort", {"key": "item.k"}, [{"k": 1}, {"k": "a"}], transcribed('sort.key')),
+        ("group_by", {"field": "g", "aggregate": "sum", "value_field": "x"}, [{"g": 1}], transcribed("'x'")),
+        ("expression", {"expression": "missing + 1"}, {}, transcribed('1')),
+        ("condition", {"condition": "input + 1"}, 1, transcribed()),
+        ("switch", {"cases": [{"when": "input > 5", "output_path": "p"}]}, 1, transcribed()),
+        ("slice", {}, 5, transcribed('slice')),
+        ("set", {"values": {"x": "{{ input.y }}"}}, {}, transcribed('set: ')),
+        ("delay", {"duration": "{{ input }}"}, "soon", transcribed('delay', 'duration')),
+        ("log", {"message": "{{ null }}"}, 1, transcribed('log', 'message')),
+        ("sort", {"order": "{{ input }}"}, "up", transcribed('sort', 'order', 'asc')),
     ],
 )  # fmt: skip
 def test_what_level_1_passes_over_fails_here(
-    kind: str, data: dict[str, Any], given: Any, message: str
+    kind: str, data: dict[str, Any], given: Any, message: Transcribed
 ) -> None:
     with pytest.raises(StepFailed) as failed:
         run_step(kind, data, given)
-    assert message in failed.value.text
+    assert failed.value.text == message
     assert not failed.value.retryable
 
 
 def test_an_array_step_without_an_input_says_so() -> None:
-    with pytest.raises(StepFailed, match="no step leads to it"):
+    with pytest.raises(StepFailed, check=transcribed()):
         run_step("filter", {"condition": "true"})
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError, Scope
@@ -60,20 +61,20 @@ def test_expressions_know_bytes(text: str, result: Any):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("text(logo)", "no text in UTF-8: name its encoding"),
-        ("text('a', 'utf-8')", "only bytes have an encoding"),
-        ("text(logo, 'rot13')", "unknown encoding 'rot13'"),
-        ("text(logo, 5)", "an encoding is a text, got number"),
-        ("'a' + logo", "got text and bytes"),
-        ("bytes(5)", "needs a text or bytes, got number"),
-        ("bytes('ä', 'base64')", "the text is no base64"),
-        ("bytes('€', 'latin1')", "cannot be written in latin1"),
-        ("bytes('a', 'utf-8', 5)", "a type and a name are texts, got number"),
-        ("sha256(5)", "needs bytes or a text"),
+        ("text(logo)", transcribed("UTF-8")),
+        ("text('a', 'utf-8')", transcribed()),
+        ("text(logo, 'rot13')", transcribed("rot13")),
+        ("text(logo, 5)", transcribed()),
+        ("'a' + logo", transcribed("text")),
+        ("bytes(5)", transcribed()),
+        ("bytes('ä', 'base64')", transcribed("base64")),
+        ("bytes('€', 'latin1')", transcribed("latin1")),
+        ("bytes('a', 'utf-8', 5)", transcribed()),
+        ("sha256(5)", transcribed()),
     ],
 )
-def test_what_is_no_text_and_no_file_is_told_so(text: str, reason: str):
-    with pytest.raises(ExpressionError, match=reason):
+def test_what_is_no_text_and_no_file_is_told_so(text: str, reason: Transcribed):
+    with pytest.raises(ExpressionError, check=reason):
         value(text)
 
 
@@ -81,12 +82,12 @@ def test_a_file_goes_through_a_template_alone_and_as_text_among_text():
     given = [to_json(file) for file in (Bytes(b"\x89PNG", "image/png"), Bytes(b"abc"))]
     data = {"values": {"file": "{{ input[0] }}", "text": "<{{ input[1] }}>"}}
     assert run_step("set", data, given) == {"file": given[0], "text": "<abc>"}
-    with pytest.raises(StepFailed, match="no text cannot stand inside a text"):
+    with pytest.raises(StepFailed, check=transcribed()):
         run_step("set", {"values": {"text": "<{{ input[0] }}>"}}, given)
 
 
 def test_what_bytes_have_not_is_an_error():
-    with pytest.raises(ExpressionError, match="needs bytes or a text, got number"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         value("size(5)")
-    with pytest.raises(ExpressionError, match="no field 'width'"):
+    with pytest.raises(ExpressionError, check=transcribed("width")):
         value("logo.width")

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import NOW, resumed, run_step, wait_of
 from workflow.level2.control import caught_error, error_value, run_retry, run_timeout, run_try_catch
 from workflow.steps.base import RunState, Services, Step, StepFailed, Suspend
@@ -51,28 +52,28 @@ def test_what_a_step_waits_for(kind: str, data: dict[str, Any], expected: Suspen
 @pytest.mark.parametrize(
     ("kind", "data", "inputs", "message"),
     [
-        ("delay", {"until": "someday"}, (), "delay.until"),
-        ("delay", {"until": "2026-01-01", "zone": "Bangkok"}, (), "unknown time zone 'Bangkok'"),
-        ("delay", {"until": "2026-01-01", "zone": "{{ null }}"}, (), "zone is null"),
-        ("cache", {"cache_op": "set", "cache_key": "k"}, (), "requires an input"),
+        ("delay", {"until": "someday"}, (), transcribed("delay.until")),
+        ("delay", {"until": "2026-01-01", "zone": "Bangkok"}, (), transcribed("Bangkok")),
+        ("delay", {"until": "2026-01-01", "zone": "{{ null }}"}, (), transcribed("zone")),
+        ("cache", {"cache_op": "set", "cache_key": "k"}, (), transcribed()),
         (
             "approval",
             {"needed": 2, "approvers": ["{{ 'ann' }}"]},
             (),
-            "needed is 2, and its approvers are fewer",
+            transcribed("needed", "2"),
         ),
-        ("for_each", {"items": "{{ 5 }}"}, (1,), "for_each needs an array"),
-        ("for_each", {"items": "{{ null }}"}, ([1, 2],), "for_each: items is null"),
-        ("for_each", {}, (None,), "for_each: its input, which has the items, is null"),
-        ("for_each", {"max_iterations": 1}, ([1, 2],), "over its max_iterations of 1"),
-        ("while_loop", {"condition": "input + 1"}, (1,), "true or false"),
+        ("for_each", {"items": "{{ 5 }}"}, (1,), transcribed("for_each")),
+        ("for_each", {"items": "{{ null }}"}, ([1, 2],), transcribed()),
+        ("for_each", {}, (None,), transcribed()),
+        ("for_each", {"max_iterations": 1}, ([1, 2],), transcribed("1")),
+        ("while_loop", {"condition": "input + 1"}, (1,), transcribed()),
     ],
 )
-def test_a_wait_that_cannot_be_said_fails(kind: str, data: Any, inputs: Any, message: str) -> None:
+def test_a_wait_that_cannot_be_said_fails(kind: str, data: Any, inputs: Any, message: Transcribed) -> None:
     # A loop needs a body to be planned: its functions are asked without one.
     with pytest.raises(StepFailed) as failed:
         (loop_wait if kind in ("for_each", "while_loop") else wait_of)(kind, data, *inputs)
-    assert message in failed.value.text
+    assert failed.value.text == message
 
 
 def loop_step(kind: str, data: dict[str, Any]) -> tuple[Any, Step]:
@@ -108,7 +109,7 @@ def test_for_each_asks_for_its_bodies_and_collects() -> None:
 def test_a_null_is_no_items_where_the_loop_says_so() -> None:
     assert loop_wait("for_each", {"items": "{{ null }}", "null_items": "empty"}, [1.0]) is None
     assert loop_wait("for_each", {"null_items": "empty"}, None) is None
-    with pytest.raises(StepFailed, match="needs an array, got text"):
+    with pytest.raises(StepFailed, check=transcribed("text")):
         loop_wait("for_each", {"items": "{{ 'a' }}", "null_items": "empty"}, [1.0])
 
 
@@ -133,7 +134,7 @@ def test_while_loop_asks_round_by_round_up_to_its_bound() -> None:
     again = loop_run("while_loop", data, resumed([1, [2], 0, None]), 0.0)
     assert again.data["carry"] == 2.0
     assert loop_run("while_loop", data, resumed([2, [9], 0, None]), 0.0)["final_value"] == 9
-    with pytest.raises(StepFailed, match="exceeded max iterations: 2"):
+    with pytest.raises(StepFailed, check=transcribed("2")):
         loop_run("while_loop", data, resumed([2, [1], 0, None]), 0.0)
 
 
@@ -232,7 +233,7 @@ def test_fail_fails_with_its_own_code_and_is_never_retried() -> None:
     with pytest.raises(StepFailed) as failed:
         run_step("fail", {"message": "no {{ input }}", "code": "mine"}, 7)
     assert (failed.value.text, failed.value.code, failed.value.retryable) == ("no 7", "mine", False)
-    with pytest.raises(StepFailed, match="failed here"):
+    with pytest.raises(StepFailed, check=transcribed()):
         run_step("fail", {})
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.level2.functions import FUNCTIONS
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError, Scope, as_before
@@ -97,22 +98,22 @@ def test_a_zone_decides_where_days_begin_and_how_long_they_are(text: str, value:
     [
         (
             "formatDate(now(), '%H', 'europe/berln')",
-            "unknown time zone 'europe/berln'; did you mean 'Europe/Berlin'?",
+            transcribed("europe/berln", "Europe/Berlin"),
         ),
-        ("parseDate(now(), '../../etc/passwd')", "unknown time zone"),
-        ("parseDate(now(), none)", 'a time zone is a text such as "Asia/Bangkok", got null'),
-        ("dateAdd(now(), 0.5, 'day', zone)", "0.5 days are no whole days in a time zone; use hours"),
-        ("dateAdd(now(), 1, 'fortnight')", "unknown unit 'fortnight'"),
-        ("startOf(now(), 'day', zone, 1)", "startOf takes 2 to 3 arguments, got 4"),
-        ("parseDate('9999-12-31T23:00:00Z', zone)", "is at the end of time"),
-        ("dateAdd('9999-12-31', 1, 'day', zone)", "leaves the range of dates"),
-        ("formatDate(now(), pattern)", "'YYYY-MM-DD' is a pattern of another library; write \"%Y-%m-%d\""),
+        ("parseDate(now(), '../../etc/passwd')", transcribed()),
+        ("parseDate(now(), none)", transcribed("null")),
+        ("dateAdd(now(), 0.5, 'day', zone)", transcribed("0.5")),
+        ("dateAdd(now(), 1, 'fortnight')", transcribed("fortnight")),
+        ("startOf(now(), 'day', zone, 1)", transcribed("startOf")),
+        ("parseDate('9999-12-31T23:00:00Z', zone)", transcribed()),
+        ("dateAdd('9999-12-31', 1, 'day', zone)", transcribed()),
+        ("formatDate(now(), pattern)", transcribed("YYYY-MM-DD", "%Y-%m-%d")),
     ],
 )
-def test_what_a_zone_or_a_pattern_is_not(text: str, says: str) -> None:
+def test_what_a_zone_or_a_pattern_is_not(text: str, says: Transcribed) -> None:
     with pytest.raises(ExpressionError) as caught:
         evaluate(text)
-    assert says in str(caught.value)
+    assert str(caught.value) == says
 
 
 @pytest.mark.parametrize(
@@ -138,13 +139,13 @@ def test_what_a_zone_or_a_pattern_is_not(text: str, says: str) -> None:
 def test_a_pattern_of_another_library_is_refused_with_the_right_one(theirs: str, ours: str) -> None:
     with pytest.raises(ExpressionError) as caught:
         evaluate(f"formatDate(now(), {json.dumps(theirs)})")
-    assert caught.value.reason.endswith(f'is a pattern of another library; write "{ours}"')
+    assert caught.value.reason == transcribed(ours)
     assert evaluate(f"formatDate(now(), {json.dumps(ours)})")
 
 
 @pytest.mark.parametrize("pattern", ["", "-", "long", "en-US", "2026"])
 def test_a_text_that_is_no_pattern_of_anybody(pattern: str) -> None:
-    with pytest.raises(ExpressionError, match="names no part of a date; write"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         evaluate(f"formatDate(now(), '{pattern}')")
 
 
@@ -202,7 +203,7 @@ def test_functions_of_dates_answer_as_release_0_1_0_where_replicas_of_both_compu
     token = as_before.set(True)
     try:
         assert evaluate("formatDate(now(), pattern)") == "YYYY-MM-DD"
-        with pytest.raises(ExpressionError, match="counts in seconds, minutes, hours, days or weeks"):
+        with pytest.raises(ExpressionError, check=transcribed()):
             evaluate("dateDiff(now(), now(), 'month')")
     finally:
         as_before.reset(token)

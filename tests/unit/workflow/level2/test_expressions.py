@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.level2 import grammar
 from workflow.level2.functions import FUNCTIONS
 from workflow.level2.grammar import DEPTH_MAX, TEXT_MAX, compile_expression
@@ -130,63 +131,63 @@ def test_an_expression_gives_its_value(text: str, value: Any) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("", "the expression is empty"),
-        ("1 +", "expected a value, found the end (at character 4"),
-        ("1 < 2 < 3", "comparisons do not chain"),
-        ("a = 1", "compare with =="),
-        ('"open', "a text that does not end"),
-        ("inpt.age", "did you mean 'input'?"),
-        ("input.agee", "no field 'agee'"),
-        ("input.arr[9]", "no element 9: the array has 3"),
-        ("input.name.x", "this is a text, not an object"),
-        ("foo(1)", "unknown function 'foo'"),
-        ("uper(name)", "did you mean 'upper'?"),
-        ("map(arr)", "map takes 2 arguments, got 1"),
-        ("map(arr, 5)", "map takes a function (x => …) as argument 2"),
-        ("upper(x => x)", "upper takes no function"),
-        ("1 && true", "&& needs true or false, got number"),
-        ("name > 1", "got number and text"),
-        ("name * 2", "* needs a number, got text"),
-        ("nul + 1", "got null and number"),
-        ("1 / 0", "division by zero"),
-        ("age ? 1 : 2", "? needs true or false before it, got number"),
-        ("arr[0.5]", "an index is a whole number"),
-        ('"\\q"', "unknown escape"),
-        ("sqrt(-1)", "no root of a negative number"),
-        ('dateAdd("2026-01-31", 1.5, "month")', "1.5 months are no whole months; use days"),
-        ('number("nan")', "'nan' is not a number"),
-        ('parseDate("soon")', "is not a date; use 2026-01-31, 2026-01-31T12:00:00Z or Unix seconds"),
-        ('parseDate("1712031112345")', "Unix seconds are a number, not a text"),
-        ('parseDate("Sat, 31 Jan 2026 12:00:00 CET")', "the zone 'CET' says no offset from UTC"),
-        ("node.z.x", "step 'z' has no result"),
-        ("node", "unknown name 'node'; name a step after it"),
-        ("now().x", "no field 'x': this is a date"),
-        ("first-name", "the field 'first-name' is written input[\"first-name\"]"),
-        ("inputs.first-name", "the field 'first-name' is written inputs[\"first-name\"]"),
-        ("inputs.rows[0].x-y", "the field 'x-y' is written inputs.rows[0][\"x-y\"]"),
-        ("inputs.a-b", "unknown name 'b'; a field with a hyphen is written inputs[\"a-b\"]"),
-        ("inputs.a-1-b", 'a field with a hyphen is written inputs["a-1-b"]'),
-        ("inputs.rows.0", 'write inputs.rows["0"], or inputs.rows[0] for an element'),
-        ("inputs.größe", "unexpected 'ö'; write inputs[\"größe\"]"),
-        ("1.5.5", "unexpected '.5' after the end of the expression (at"),
-        ("(" * (DEPTH_MAX + 1) + "1", "nests deeper"),
-        ("!" * 500 + "true", "nests deeper"),
-        ("-" * 500 + "1", "nests deeper"),
-        ("a" + ".b" * 500, "a path has more than"),
-        ("1" * (TEXT_MAX + 1), "over the limit"),
-        ('repeat("x", 1e9)', "grows past"),
-        ("sum([1e999, -1e999])", "sum has no result"),
-        ('fromBase64("é")', "the text is no base64"),
-        ("range(1e12)", "at most"),
-        ('reduce(range(100), (a, x) => a + a, "xx")', "grows past"),
-        ("map(range(2000), x => map(range(2000), y => y)).length", "function bodies"),
+        ("", transcribed()),
+        ("1 +", transcribed("4")),
+        ("1 < 2 < 3", transcribed()),
+        ("a = 1", transcribed()),
+        ('"open', transcribed()),
+        ("inpt.age", transcribed("input")),
+        ("input.agee", transcribed("agee")),
+        ("input.arr[9]", transcribed("9", "array", "3")),
+        ("input.name.x", transcribed()),
+        ("foo(1)", transcribed("foo")),
+        ("uper(name)", transcribed("upper")),
+        ("map(arr)", transcribed("map")),
+        ("map(arr, 5)", transcribed("map", "2")),
+        ("upper(x => x)", transcribed("upper")),
+        ("1 && true", transcribed()),
+        ("name > 1", transcribed("text")),
+        ("name * 2", transcribed("text")),
+        ("nul + 1", transcribed("null")),
+        ("1 / 0", transcribed()),
+        ("age ? 1 : 2", transcribed()),
+        ("arr[0.5]", transcribed()),
+        ('"\\q"', transcribed()),
+        ("sqrt(-1)", transcribed()),
+        ('dateAdd("2026-01-31", 1.5, "month")', transcribed("1.5", "months")),
+        ('number("nan")', transcribed("nan")),
+        ('parseDate("soon")', transcribed("2026-01-31, 2026-01-31T12:00:00Z")),
+        ('parseDate("1712031112345")', transcribed()),
+        ('parseDate("Sat, 31 Jan 2026 12:00:00 CET")', transcribed("CET")),
+        ("node.z.x", transcribed("'z'")),
+        ("node", transcribed("node")),
+        ("now().x", transcribed("'x'")),
+        ("first-name", transcribed("first-name", 'input["first-name"]')),
+        ("inputs.first-name", transcribed("first-name", 'inputs["first-name"]')),
+        ("inputs.rows[0].x-y", transcribed("x-y", 'inputs.rows[0]["x-y"]')),
+        ("inputs.a-b", transcribed("'b'", 'inputs["a-b"]')),
+        ("inputs.a-1-b", transcribed('inputs["a-1-b"]')),
+        ("inputs.rows.0", transcribed('inputs.rows["0"]', "inputs.rows[0]")),
+        ("inputs.größe", transcribed("unexpected 'ö'; write inputs[\"größe\"]")),
+        ("1.5.5", transcribed("'.5'")),
+        ("(" * (DEPTH_MAX + 1) + "1", transcribed()),
+        ("!" * 500 + "true", transcribed()),
+        ("-" * 500 + "1", transcribed()),
+        ("a" + ".b" * 500, transcribed()),
+        ("1" * (TEXT_MAX + 1), transcribed()),
+        ('repeat("x", 1e9)', transcribed()),
+        ("sum([1e999, -1e999])", transcribed("sum")),
+        ('fromBase64("é")', transcribed("base64")),
+        ("range(1e12)", transcribed()),
+        ('reduce(range(100), (a, x) => a + a, "xx")', transcribed()),
+        ("map(range(2000), x => map(range(2000), y => y)).length", transcribed()),
     ],
 )
-def test_a_wrong_expression_says_what_is_wrong(text: str, says: str) -> None:
+def test_a_wrong_expression_says_what_is_wrong(text: str, says: Transcribed) -> None:
     given = {"first-name": "Ann", "a": 1.0, "rows": [{"x-y": 1.0}]}
     with pytest.raises(ExpressionError) as caught:
         evaluate(text, inputs=given)
-    assert says in str(caught.value)
+    assert str(caught.value) == says
 
 
 def test_unix_seconds_in_a_pattern_do_not_depend_on_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -217,7 +218,7 @@ def test_an_error_names_the_place_and_the_text() -> None:
     with pytest.raises(Missing) as caught:
         evaluate("1 + input.missing")
     assert caught.value.position == 10
-    assert str(caught.value).endswith("(at character 11 of: 1 + input.missing)")
+    assert str(caught.value) == transcribed("11", "1 + input.missing")
 
 
 def test_what_is_missing_is_passed_over_without_a_look_at_all_that_is_there(
@@ -234,7 +235,7 @@ def test_what_is_missing_is_passed_over_without_a_look_at_all_that_is_there(
 
 
 def test_a_condition_must_be_true_or_false() -> None:
-    with pytest.raises(ExpressionError, match="this gives number"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         compile_expression("1 + 1").condition(Scope({}))
 
 

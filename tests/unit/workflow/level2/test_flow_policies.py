@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.definition import LoadError
 from workflow.messages import Concurrency, Fairness, RateLimit
 from workflow.payload import load
@@ -40,39 +41,39 @@ def test_they_reach_the_plan_with_their_defaults():
 @pytest.mark.parametrize(
     ("policy", "place", "message"),
     [
-        ({"concurrency": {"key": "inputs.a"}}, "concurrency.max", "is missing"),
-        ({"concurrency": {"max": 0}}, "concurrency.max", "from 1"),
+        ({"concurrency": {"key": "inputs.a"}}, "concurrency.max", transcribed()),
+        ({"concurrency": {"max": 0}}, "concurrency.max", transcribed()),
         (
             {"concurrency": {"max": 1, "on_full": "drop"}},
             "concurrency.on_full",
-            "queue, cancel_oldest or reject",
+            transcribed(),
         ),
-        ({"concurrency": {"max": 1, "maximum": 2}}, "concurrency.maximum", "unknown field"),
-        ({"concurrency": 3}, "concurrency", "must be an object"),
-        ({"concurrency": {"max": 1, "key": "inputs."}}, "concurrency.key", "character"),
-        ({"concurrency": {"max": 1, "key": "node.b.x"}}, "concurrency.key", "not 'node.b'"),
-        ({"fairness": {"key": "input.x"}}, "fairness.key", "not 'input'"),
+        ({"concurrency": {"max": 1, "maximum": 2}}, "concurrency.maximum", transcribed()),
+        ({"concurrency": 3}, "concurrency", transcribed()),
+        ({"concurrency": {"max": 1, "key": "inputs."}}, "concurrency.key", transcribed()),
+        ({"concurrency": {"max": 1, "key": "node.b.x"}}, "concurrency.key", transcribed("node.b")),
+        ({"fairness": {"key": "input.x"}}, "fairness.key", transcribed("input")),
         (
             {"fairness": {"key": "hour(inputs.at, 'Asia/Bangkok')"}},
             "fairness.key",
-            "hour takes no time zone here",
+            transcribed("hour"),
         ),
-        ({"fairness": {"key": ""}}, "fairness.key", "1 to 1000 characters"),
-        ({"fairness": {"weight": 0}}, "fairness.weight", "from 0.001"),
-        ({"rate": {"burst": 5}}, "rate.per_second", "is missing"),
-        ({"rate": {"per_second": 0}}, "rate.per_second", "from 1e-06"),
-        ({"rate": {"per_second": 1, "burst": 0}}, "rate.burst", "from 1"),
+        ({"fairness": {"key": ""}}, "fairness.key", transcribed("1000")),
+        ({"fairness": {"weight": 0}}, "fairness.weight", transcribed("0.001")),
+        ({"rate": {"burst": 5}}, "rate.per_second", transcribed()),
+        ({"rate": {"per_second": 0}}, "rate.per_second", transcribed("1e-06")),
+        ({"rate": {"per_second": 1, "burst": 0}}, "rate.burst", transcribed()),
     ],
 )
 def test_what_is_wrong_is_refused_with_its_place(policy, place, message):
     found = problems(policy)
     assert list(found) == [f"nodes[0].policy.{place}"]
-    assert message in found[f"nodes[0].policy.{place}"]
+    assert found[f"nodes[0].policy.{place}"] == message
 
 
 def test_at_level_1_they_are_refused():
     [message] = problems({"concurrency": {"max": 1}}, language=1).values()
-    assert "language level 2" in message
+    assert message == transcribed()
 
 
 def test_a_whole_workflow_has_limits_of_its_own():

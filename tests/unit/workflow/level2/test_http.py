@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import NOW, run_step
 from workflow.steps.base import (
     HttpClient,
@@ -155,7 +156,7 @@ def test_an_unexpected_status_fails_and_says_whether_to_try_again(status: int, a
 
 def test_a_path_that_is_not_found_says_what_became_of_a_slash_in_it() -> None:
     url = URL + "/{{ base64('?>?') }}"
-    assert "sent as %2F" in failure(Server(404), {"url": url}).text
+    assert failure(Server(404), {"url": url}).text == transcribed()
     for other in (
         (Server(500), {"url": url}),
         (Server(404), {"url": URL + "/a%2Fb{{ 1 }}"}),
@@ -173,9 +174,7 @@ def test_a_refusal_says_how_long_to_wait_where_another_attempt_may_follow(status
 
 def test_a_refused_address_is_told_without_its_query() -> None:
     failed = failure(Server(), {"url": "https://example.com/%zz?token=secret"})
-    assert failed.text == (
-        'URL validation failed: invalid URL: parse "https://example.com/%zz": invalid URL escape "%zz"'
-    )
+    assert failed.text == (transcribed("https://example.com/%zz", "%zz"))
 
 
 @pytest.mark.parametrize(("expected", "status", "good"), [([404], 404, True), (["4xx"], 404, True), ("404", 404, True),
@@ -283,14 +282,14 @@ def test_an_address_below_a_base_url_is_sent_as_it_is_written(url: str, sent: st
 )
 def test_the_headers_of_a_named_client_never_leave_its_base_url(url: str) -> None:
     server = Server()
-    with pytest.raises(StepFailed, match="leaves the base URL") as failed:
+    with pytest.raises(StepFailed, check=transcribed()) as failed:
         with_client(server, url=url)
     assert failed.value.code == "url_refused"
     assert server.asked == []
 
 
 def test_an_unknown_client_is_named_with_those_there_are() -> None:
-    with pytest.raises(StepFailed, match=r"no HTTP client 'shopp' \(it has shop\)") as failed:
+    with pytest.raises(StepFailed, check=transcribed("shopp", "shop")) as failed:
         with_client(Server(), client="shopp", url="x")
     assert failed.value.code == "http_client_unknown"
     assert "s3cret" not in failed.value.text

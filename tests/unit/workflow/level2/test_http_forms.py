@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_http import URL, Server, ask
 from workflow.payload import LoadError, load
 from workflow.steps.base import HttpRequest, StepFailed
@@ -115,13 +116,13 @@ def test_a_name_cannot_add_a_header_and_each_attempt_sends_the_same() -> None:
     assert b'name="a%22%0D%0AX-Evil: 1"\r\n\r\nx\r\n' in (request.body or b"")
     assert sent(multipart={'a"\r\nX-Evil: 1': "x"}) == request
     for part in ({"content": "x", "type": "a/b\r\nX-Evil: 1"}, {"content": "x", "name": 1}):
-        with pytest.raises(StepFailed, match="name and type are texts"):
+        with pytest.raises(StepFailed, check=transcribed()):
             sent(multipart={"a": part})
 
 
 def test_a_file_has_no_place_in_a_form_and_a_request_one_body() -> None:
-    with pytest.raises(StepFailed, match=r"http\.form\.logo is a file; `multipart` sends files"):
+    with pytest.raises(StepFailed, check=transcribed("http.form.logo")):
         sent(FILE, form={"logo": "{{ input }}"})
     node = {"id": "n", "type": "http", "data": {"url": URL, "form": {}, "body": "x", "multipart": None}}
-    with pytest.raises(LoadError, match=r"nodes\[0\]\.data\.form: one of body, form, multipart is enough"):
+    with pytest.raises(LoadError, check=transcribed("nodes[0].data.form", "body, form, multipart")):
         load({"language": 2, "nodes": [node]})

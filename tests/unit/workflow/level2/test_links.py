@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.test_load import define, node, problems
 from workflow.execute import run_local_async
 from workflow.findings import findings
@@ -29,21 +30,21 @@ def test_it_gives_the_address_of_a_signal(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("link()", "link takes 1 to 2 arguments, got 0"),
-        ('link("a", "b", "c")', "link takes 1 to 2 arguments, got 3"),
-        ('link("a", null)', "the address that it is sent to, a text of 1 to 254 characters, got null"),
-        (f"link('a', {'x' * 255!r})", "got 255 characters"),
-        ('link("a", "ann\\nbob")', "in one line"),
-        ("link(x => x)", "link takes no function"),
-        ("link(5)", "a text of 1 to 200 characters, got number"),
-        ("link(null)", "got null"),
-        ('link("")', "got 0 characters"),
-        (f"link({'x' * 201!r})", "got 201 characters"),
-        ("lnk('paid')", "did you mean 'link'"),
+        ("link()", transcribed("2", "0")),
+        ('link("a", "b", "c")', transcribed("2", "3")),
+        ('link("a", null)', transcribed("254", "null")),
+        (f"link('a', {'x' * 255!r})", transcribed("255")),
+        ('link("a", "ann\\nbob")', transcribed()),
+        ("link(x => x)", transcribed()),
+        ("link(5)", transcribed("200")),
+        ("link(null)", transcribed("null")),
+        ('link("")', transcribed("0")),
+        (f"link({'x' * 201!r})", transcribed("201")),
+        ("lnk('paid')", transcribed("link")),
     ],
 )
-def test_what_is_no_name_is_refused(text: str, message: str) -> None:
-    with pytest.raises(ExpressionError, match=message):
+def test_what_is_no_name_is_refused(text: str, message: Transcribed) -> None:
+    with pytest.raises(ExpressionError, check=message):
         compile_expression(text).evaluate(Scope({}, link=address))
 
 
@@ -58,7 +59,7 @@ def test_the_longest_name_is_taken() -> None:
 
 
 def test_without_an_execution_there_is_none_and_nothing_hides_that() -> None:
-    with pytest.raises(ExpressionError, match="link: nodes make these addresses, for steps of an execution"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         compile_expression('link("paid") ?? "none"').evaluate(Scope({}))
 
 
@@ -74,7 +75,7 @@ def test_it_is_known_from_the_text_of_a_step() -> None:
 
 def test_a_key_of_a_policy_has_none() -> None:
     step = node("a", "number", value=1) | {"policy": {"concurrency": {"key": "link('paid')", "max": 1}}}
-    assert "link() is for steps that run" in problems(step)["nodes[0].policy.concurrency.key"]
+    assert problems(step)["nodes[0].policy.concurrency.key"] == transcribed()
 
 
 def warnings(*nodes: dict[str, Any]) -> list[str]:
@@ -84,9 +85,7 @@ def warnings(*nodes: dict[str, Any]) -> list[str]:
 def test_an_address_that_no_step_waits_for_is_named() -> None:
     sends = node("mail", "set", values={"url": "{{ link('payd') }}"})
     waits = node("wait", "wait_signal", name="paid")
-    assert warnings(sends, waits) == [
-        "link('payd'): no step of this workflow waits for this signal; did you mean 'paid'?"
-    ]
+    assert warnings(sends, waits) == [transcribed("link('payd')", "paid")]
     assert warnings(sends, node("wait", "wait_signal", name="payd")) == []
     assert warnings(sends, node("wait", "wait_signal", name="{{ inputs.name }}")) == []
     assert (
@@ -143,4 +142,4 @@ def test_the_link_of_a_question_in_a_loop_is_made_in_that_loop() -> None:
         {"source": "each", "sourceHandle": "item", "target": "boss"},
     ]
     found = findings(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
-    assert any("make its link in that loop" in each.message for each in found)
+    assert "\n".join(each.message for each in found) == transcribed()

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.definition import Definition, LoadError
 from workflow.level2.templates import Data
 from workflow.payload import load
@@ -120,44 +121,44 @@ def test_what_a_python_step_cannot_do_without_is_missed_before_it_runs() -> None
 @pytest.mark.parametrize(
     ("bad", "path", "message"),
     [
-        (None, "nodes[0]", "an object"),
-        ("x", "nodes[0]", "an object"),
-        ({}, "nodes[0].id", "1 to 200"),
-        ({"id": 5}, "nodes[0].id", "1 to 200"),
-        ({"id": "x" * 201}, "nodes[0].id", "1 to 200"),
-        ({"id": "\0item"}, "nodes[0].id", "printable"),
-        ({"id": "a", "type": 5}, "nodes[0].type", "a text"),
-        ({"id": "a"}, "nodes[0].type", "no type"),
-        ({"id": "a", "type": "numbre"}, "nodes[0].type", "did you mean 'number'"),
-        ({"id": "a", "type": "q" * 5000}, "nodes[0].type", "unknown step type"),
-        ({"id": "a", "type": "number", "data": []}, "nodes[0].data", "an object"),
-        ({"id": "a", "type": "number", "data": {"value": 1}, "policy": []}, "nodes[0].policy", "an object"),
+        (None, "nodes[0]", transcribed()),
+        ("x", "nodes[0]", transcribed()),
+        ({}, "nodes[0].id", transcribed()),
+        ({"id": 5}, "nodes[0].id", transcribed()),
+        ({"id": "x" * 201}, "nodes[0].id", transcribed()),
+        ({"id": "\0item"}, "nodes[0].id", transcribed()),
+        ({"id": "a", "type": 5}, "nodes[0].type", transcribed()),
+        ({"id": "a"}, "nodes[0].type", transcribed()),
+        ({"id": "a", "type": "numbre"}, "nodes[0].type", transcribed("number")),
+        ({"id": "a", "type": "q" * 5000}, "nodes[0].type", transcribed()),
+        ({"id": "a", "type": "number", "data": []}, "nodes[0].data", transcribed()),
+        ({"id": "a", "type": "number", "data": {"value": 1}, "policy": []}, "nodes[0].policy", transcribed()),
         (
             {"id": "a", "type": "number", "data": {"value": 1}, "policy": {"retry": {"max_attempts": 0}}},
             "nodes[0].policy.retry.max_attempts",
-            "from 1",
+            transcribed(),
         ),
     ],
 )
-def test_a_fault_in_a_node_is_found_at_its_place(bad: Any, path: str, message: str) -> None:
+def test_a_fault_in_a_node_is_found_at_its_place(bad: Any, path: str, message: Transcribed) -> None:
     found = problems(bad)
-    assert message in found[path]
+    assert found[path] == message
     assert len(found[path]) < 500
 
 
 @pytest.mark.parametrize(
     ("bad", "path", "message"),
     [
-        (7, "edges[0]", "an object"),
-        ({"source": "a", "target": "bb"}, "edges[0].target", "did you mean 'b'"),
-        ({"source": None, "target": "b"}, "edges[0].source", "the id of a step"),
-        ({"source": ["a"], "target": "b"}, "edges[0].source", "the id of a step"),
-        ({"source": "a", "target": "b", "sourceHandle": 5}, "edges[0].sourceHandle", "text or null"),
+        (7, "edges[0]", transcribed()),
+        ({"source": "a", "target": "bb"}, "edges[0].target", transcribed("'b'")),
+        ({"source": None, "target": "b"}, "edges[0].source", transcribed()),
+        ({"source": ["a"], "target": "b"}, "edges[0].source", transcribed()),
+        ({"source": "a", "target": "b", "sourceHandle": 5}, "edges[0].sourceHandle", transcribed()),
     ],
 )
-def test_a_fault_in_an_edge_is_found_at_its_place(bad: Any, path: str, message: str) -> None:
+def test_a_fault_in_an_edge_is_found_at_its_place(bad: Any, path: str, message: Transcribed) -> None:
     found = problems(node("a", "number", value=1), node("b", "log", message="x"), edges=[bad])
-    assert message in found[path]
+    assert found[path] == message
 
 
 def test_all_problems_are_reported_at_once() -> None:
@@ -166,12 +167,14 @@ def test_all_problems_are_reported_at_once() -> None:
 
 
 def test_an_id_used_twice_is_a_problem() -> None:
-    assert "used twice" in problems(node("a", "number", value=1), node("a", "number", value=1))["nodes[1].id"]
+    assert (
+        problems(node("a", "number", value=1), node("a", "number", value=1))["nodes[1].id"] == transcribed()
+    )
 
 
 @pytest.mark.parametrize("key", ["nodes", "edges"])
 def test_nodes_and_edges_are_arrays(key: str) -> None:
-    with pytest.raises(LoadError, match=f"{key}: must be an array"):
+    with pytest.raises(LoadError, check=transcribed(key)):
         load({"language": 2, key: "x"})
 
 
@@ -190,7 +193,7 @@ def test_a_payload_wrong_in_a_thousand_places_is_refused_quickly_with_the_first_
 
 def test_a_number_past_all_floats_is_a_problem_and_no_crash() -> None:
     text = '{"language":2,"nodes":[{"id":"a","type":"number","data":{"value":1%s}}]}' % ("0" * 400)
-    with pytest.raises(LoadError, match="a number"):
+    with pytest.raises(LoadError, check=transcribed()):
         load(text)
 
 
@@ -244,5 +247,5 @@ def test_the_handle_of_an_edge_may_be_written_as_condition_and_empty_means_none(
 
 def test_level_2_is_chosen_by_the_number_2_only() -> None:
     for language in ("2", 3, True, 2.5):
-        with pytest.raises(LoadError, match="language"):
+        with pytest.raises(LoadError, check=transcribed()):
             load(json.dumps({"language": language}))

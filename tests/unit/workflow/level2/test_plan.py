@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.definition import LoadError
 from workflow.level2.plan import ITEM, gather, gather_guarded
 from workflow.messages import SegmentPlan
@@ -131,7 +132,7 @@ def test_the_end_is_what_no_edge_leaves_and_nobody_reads_context_steps_last() ->
 
 def test_a_port_that_nobody_produces_is_a_problem() -> None:
     found = problems([node("a", "condition", condition="true"), node("b")], "a.maybe>b")
-    assert "no port 'maybe'; it has true, false, error" in found["edges[0].sourceHandle"]
+    assert found["edges[0].sourceHandle"] == transcribed("maybe")
 
 
 def test_the_ports_of_a_switch_are_its_output_paths() -> None:
@@ -139,17 +140,15 @@ def test_the_ports_of_a_switch_are_its_output_paths() -> None:
     nodes = [node("a", "switch", cases=cases), node("b")]
     plan_of(nodes, "a.p>b")
     plan_of(nodes, "a.default>b")
-    assert "it has p, default, error" in problems(nodes, "a.q>b")["edges[0].sourceHandle"]
+    assert problems(nodes, "a.q>b")["edges[0].sourceHandle"] == transcribed("p, default")
 
 
 def test_the_port_of_a_try_catch_is_its_error_output_path() -> None:
     nodes = [node("a"), node("t", "try_catch", error_output_path="oops"), node("b")]
     plan_of(nodes, "a>t", "t.oops>b")
     assert (
-        "no port"
-        in problems([*nodes[:1], node("t", "try_catch"), node("b")], "a>t", "t.oops>b")[
-            "edges[1].sourceHandle"
-        ]
+        problems([*nodes[:1], node("t", "try_catch"), node("b")], "a>t", "t.oops>b")["edges[1].sourceHandle"]
+        == transcribed()
     )
 
 
@@ -192,15 +191,15 @@ def test_loops_nest() -> None:
 def test_an_edge_across_the_border_of_a_body_is_a_problem(pairs: tuple[str, ...]) -> None:
     found = problems([node("a"), each(), node("b"), node("c")], *pairs)
     (text,) = found.values()
-    assert "the border of a loop's body" in text
+    assert text == transcribed()
 
 
 def test_a_body_that_leads_back_to_its_loop_is_a_problem() -> None:
-    assert "leads back to it" in problems([each(), node("b")], "each.item>b", "b>each")["nodes[0]"]
+    assert problems([each(), node("b")], "each.item>b", "b>each")["nodes[0]"] == transcribed()
 
 
 def test_a_loop_without_a_body_is_a_problem() -> None:
-    assert "no step stands behind the 'item' port" in problems([each(), node("b")], "each>b")["nodes[0]"]
+    assert problems([each(), node("b")], "each>b")["nodes[0]"] == transcribed("item")
 
 
 def test_loops_nest_sixteen_deep_and_no_deeper() -> None:
@@ -260,25 +259,25 @@ def test_without_a_guard_that_catches_the_failure_is_not_handled() -> None:
 @pytest.mark.parametrize(
     ("nodes", "pairs", "message"),
     [
-        ([node("g", "retry")], (), "0 edges lead here"),
-        ([node("a"), node("b"), node("g", "retry")], ("a>g", "b>g"), "2 edges lead here"),
-        ([node("a", "condition", condition="true"), node("g", "retry")], ("a.true>g",), "unnamed port"),
-        ([node("a"), node("g", "try_catch")], ("a.error>g",), "unnamed port"),
-        ([node("a"), node("q", "retry"), node("g", "retry")], ("a>q", "q>g"), "watched by two retry steps"),
-        ([node("a"), node("q", "retry"), node("g", "retry")], ("a>q", "a>g"), "watched by two retry steps"),
-        ([node("a", policy={"retry": {}}), node("g", "retry")], ("a>g",), "exclude each other"),
+        ([node("g", "retry")], (), transcribed("0")),
+        ([node("a"), node("b"), node("g", "retry")], ("a>g", "b>g"), transcribed("2")),
+        ([node("a", "condition", condition="true"), node("g", "retry")], ("a.true>g",), transcribed()),
+        ([node("a"), node("g", "try_catch")], ("a.error>g",), transcribed()),
+        ([node("a"), node("q", "retry"), node("g", "retry")], ("a>q", "q>g"), transcribed()),
+        ([node("a"), node("q", "retry"), node("g", "retry")], ("a>q", "a>g"), transcribed()),
+        ([node("a", policy={"retry": {}}), node("g", "retry")], ("a>g",), transcribed()),
         (
             [node("a", policy={"timeout_s": 1}), node("g", "timeout", timeout=1)],
             ("a>g",),
-            "exclude each other",
+            transcribed(),
         ),
     ],
 )
 def test_a_guard_that_cannot_watch_is_a_problem(
-    nodes: list[Any], pairs: tuple[str, ...], message: str
+    nodes: list[Any], pairs: tuple[str, ...], message: Transcribed
 ) -> None:
     found = problems(nodes, *pairs)
-    assert any(message in text for text in found.values())
+    assert "\n".join(found.values()) == message
 
 
 # --- references
@@ -317,15 +316,15 @@ def test_a_body_reads_outside_steps_and_its_loop_waits_for_them() -> None:
 @pytest.mark.parametrize(
     ("expression", "pairs", "message"),
     [
-        ("node.nobody", (), "there is no step"),
-        ("node.x", (), "cannot see its own result"),
-        ("node.late", ("x>late",), "runs after this step"),
-        ("node.later", ("x>late", "late>later"), "runs after this step"),
-        ("node.inside", ("each.item>inside",), "stands inside the loop 'each'"),
+        ("node.nobody", (), transcribed()),
+        ("node.x", (), transcribed()),
+        ("node.late", ("x>late",), transcribed()),
+        ("node.later", ("x>late", "late>later"), transcribed()),
+        ("node.inside", ("each.item>inside",), transcribed("each")),
     ],
 )
 def test_a_reference_to_what_cannot_have_run_is_a_problem(
-    expression: str, pairs: tuple[str, ...], message: str
+    expression: str, pairs: tuple[str, ...], message: Transcribed
 ) -> None:
     nodes = [
         node("x", "expression", expression=expression),
@@ -336,7 +335,7 @@ def test_a_reference_to_what_cannot_have_run_is_a_problem(
     ]
     if "each.item>inside" not in pairs:
         nodes = nodes[:3]
-    assert message in problems(nodes, *pairs)["nodes[0].data"]
+    assert problems(nodes, *pairs)["nodes[0].data"] == message
 
 
 @pytest.mark.parametrize(
@@ -367,17 +366,17 @@ def test_a_difference_of_steps_is_one() -> None:
 
 def test_a_body_cannot_read_the_result_of_its_own_loop() -> None:
     found = problems([each(), node("b", "expression", expression="node.each")], "each.item>b")
-    assert "the loop around this step has no result yet" in found["nodes[1].data"]
+    assert found["nodes[1].data"] == transcribed()
 
 
 def test_two_steps_that_read_each_other_are_a_problem() -> None:
     nodes = [node("a", "expression", expression="node.b"), node("b", "expression", expression="node.a")]
-    assert "wait for each other" in problems(nodes)["nodes"]
+    assert problems(nodes)["nodes"] == transcribed()
 
 
 def test_a_cycle_is_a_problem_in_the_words_of_level_1() -> None:
     found = problems([node("a"), node("b")], "a>b", "b>a")
-    assert found["edges"].startswith("workflow contains cycles (circular dependencies)")
+    assert found["edges"] == transcribed()
 
 
 # --- shared state
@@ -398,7 +397,7 @@ def read(step_id: str, name: str = "v") -> dict[str, Any]:
 )  # fmt: skip
 def test_two_steps_on_one_variable_need_a_path(second: dict[str, Any]) -> None:
     nodes = [node("a", "number"), keep("k"), second]
-    assert "no path orders the two" in problems(nodes, "a>k", "a>b")["nodes[2]"]
+    assert problems(nodes, "a>k", "a>b")["nodes[2]"] == transcribed()
     assert len(plan_of(nodes, "a>k", "k>b").steps) == 3
 
 
@@ -416,7 +415,7 @@ def test_a_step_that_may_read_every_variable_needs_a_path_to_what_is_written_aft
         keep("k"),
         keep("l", "w"),
     ]
-    assert "touched by 'a'" in problems(nodes, "n>k", "k>l")["nodes[2]"]
+    assert problems(nodes, "n>k", "k>l")["nodes[2]"] == transcribed("'a'")
     plan_of(nodes, "a>n", "n>k", "n>l")
 
 
@@ -451,9 +450,9 @@ def test_a_loop_may_read_what_is_set_before_or_after_it_and_may_not_set_it() -> 
     ]
     plan = plan_of(nodes, "n>k", "k>each", "each.item>b", "each>l")
     assert segment_of(plan, "b").shared_state
-    assert "all rounds of a loop at once" in problems([each(), keep("k")], "each.item>k")["nodes[1]"]
+    assert problems([each(), keep("k")], "each.item>k")["nodes[1]"] == transcribed()
     loose = [node("n", "number"), keep("k"), each(), node("b", "expression", expression="variables.v")]
-    assert "no path orders" in problems(loose, "n>k", "each.item>b")["nodes[1]"]
+    assert problems(loose, "n>k", "each.item>b")["nodes[1]"] == transcribed()
 
 
 def test_without_anything_that_writes_no_state_travels() -> None:

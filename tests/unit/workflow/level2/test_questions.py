@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow import codec
 from workflow.definition import LoadError
 from workflow.execute import run_segment_now
@@ -69,14 +70,14 @@ def test_a_fault_is_refused_at_load_with_its_place(data: dict[str, Any], place: 
 
 
 def test_choices_take_the_place_of_yes_and_no() -> None:
-    with pytest.raises(LoadError, match="no port 'approved'; it has a, b, timeout, remind, error"):
+    with pytest.raises(LoadError, check=transcribed("approved", "a, b, timeout, remind")):
         plan_of({"choices": ["a", "b"]}, "approved")
 
 
 def test_a_reminder_stands_apart_from_what_follows_the_answer() -> None:
-    with pytest.raises(LoadError, match="behind the remind port of 'boss', and is fed from elsewhere"):
+    with pytest.raises(LoadError, check=transcribed("boss")):
         plan_of({}, "remind", "approved")
-    with pytest.raises(LoadError, match="the question of this reminder has no result yet"):
+    with pytest.raises(LoadError, check=transcribed()):
         plan_of({}, "remind", tell={"a": "{{ node.boss }}"})
 
 
@@ -90,7 +91,7 @@ def test_a_title_is_one_line_and_bounded() -> None:
 def test_deputies_that_are_computed_are_checked_when_it_begins_to_wait() -> None:
     error = begun({"escalate": {"after": "1h", "to": "{{ [] }}"}}).error
     assert error is not None
-    assert error.message.startswith("approval.escalate.to must be 1 to 100 names")
+    assert error.message == transcribed("approval.escalate.to", "100")
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_load import define, node, problems
 from workflow.execute import run_local_async
 from workflow.level2.grammar import compile_expression
@@ -37,9 +38,9 @@ def test_a_secret_is_read_by_its_name_alone(text: str) -> None:
 def test_a_missing_secret_is_an_error_that_nothing_hides() -> None:
     scope = Scope({}, secrets={"A": "x"})
     assert compile_expression("secrets.A").evaluate(scope) == "x"
-    with pytest.raises(ExpressionError, match=r"there is no secret 'B': `thaiyyal-node secret set B`"):
+    with pytest.raises(ExpressionError, check=transcribed("'B'", "B")):
         compile_expression('secrets.B ?? "none"').evaluate(scope)
-    with pytest.raises(ExpressionError, match="not to be had here"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         compile_expression("secrets.A").evaluate(Scope({}))
 
 
@@ -53,7 +54,7 @@ def test_only_steps_that_hand_it_to_somebody_may_read_one() -> None:
         ("log", {"message": "{{ secrets.A }}"}),
     ):
         found = problems(node("a", kind, **data))
-        assert "secrets.A: only http steps and Python steps may read a secret" in found["nodes[0].data"]
+        assert found["nodes[0].data"] == transcribed("secrets.A")
 
 
 def test_a_policy_has_no_secret_in_its_key() -> None:

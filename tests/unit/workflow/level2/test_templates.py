@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.level2.scope import ExpressionError, Scope
 from workflow.level2.templates import compile_template
 
@@ -58,12 +59,12 @@ def test_a_template_ends_behind_the_objects_in_it(text: str, value: object) -> N
 
 
 def test_a_template_whose_object_does_not_end_says_so() -> None:
-    with pytest.raises(ExpressionError, match=r"each \{ inside needs a } of its own"):
+    with pytest.raises(ExpressionError, check=transcribed()):
         compile_template("{{ {a: 1 }} and more")
 
 
 def test_an_open_template_is_an_error_with_its_place() -> None:
-    with pytest.raises(ExpressionError, match="does not end") as caught:
+    with pytest.raises(ExpressionError, check=transcribed()) as caught:
         compile_template("ab {{ inputs.n")
     assert caught.value.position == 3
 
@@ -71,7 +72,7 @@ def test_an_open_template_is_an_error_with_its_place() -> None:
 def test_the_first_template_that_does_not_end_is_named_and_nothing_behind_it_is_looked_at() -> None:
     """Looking again from each brace on would take hours here."""
     for text in ("{" * 1_000_000, "{{ it's {{ inputs.n }}", '{{ "}}'):
-        with pytest.raises(ExpressionError, match="does not end") as caught:
+        with pytest.raises(ExpressionError, check=transcribed()) as caught:
             compile_template(text)
         assert caught.value.position == 0
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.steps.base import StepFailed
 
@@ -35,7 +36,7 @@ def test_a_time_of_the_context_may_have_small_letters_and_leap_seconds(kind: str
             value for value in run_step(kind, {"context_values": values}).values() if type(value) is dict
         )
         assert found == {"at": text}
-    with pytest.raises(StepFailed, match="cannot parse"):
+    with pytest.raises(StepFailed, check=transcribed()):
         run_step(kind, {"context_values": [{"name": "at", "value": "soon", "type": "time_string"}]})
 
 
@@ -43,7 +44,7 @@ def test_a_time_of_the_context_may_have_small_letters_and_leap_seconds(kind: str
 def test_a_range_does_not_go_on_with_bounds_of_its_own(bound: str) -> None:
     data = {"start": 1, "end": 3}
     assert run_step("range", data)["range"] == [1, 2, 3]
-    with pytest.raises(StepFailed, match=f"range.{bound} must be a number, got text"):
+    with pytest.raises(StepFailed, check=transcribed("range", bound, "text")):
         run_step("range", data | {bound: "2"})
 
 
@@ -53,6 +54,6 @@ def test_zip_leaves_no_array_out() -> None:
     assert run_step("zip", {"arrays": [["a"]]}, [1])["zipped"] == [[1, "a"]]
     wrong: list[Any] = ["ab", [["a"], "ab"]]
     for arrays in wrong:
-        with pytest.raises(StepFailed, match="array") as refused:
+        with pytest.raises(StepFailed, check=transcribed()) as refused:
             run_step("zip", {"arrays": arrays})
         assert refused.value.code == "wrong_type"

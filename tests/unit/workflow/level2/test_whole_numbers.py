@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.api.render import value_json
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow import codec
 from workflow.execute import run_local, run_local_async
@@ -163,7 +164,7 @@ def test_a_number_with_too_many_digits_is_told_so(text: str) -> None:
 
 
 def test_a_number_with_too_many_digits_from_outside() -> None:
-    with pytest.raises(OverflowError, match="1000 digits"):
+    with pytest.raises(OverflowError, check=transcribed("1000")):
         from_json(10**1000)
     assert decode_whole("1" + "0" * 1000) == "1" + "0" * 1000
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.level2.formats import excel
 from workflow.steps.base import StepFailed
@@ -84,39 +85,39 @@ def test_titles_sheets_and_headers_are_found_as_in_other_tables() -> None:
 @pytest.mark.parametrize(
     ("file", "data", "message"),
     [
-        (workbook(["a"]), {"sheet": "x"}, "there is no sheet 'x'; there are 'Sheet'"),
+        (workbook(["a"]), {"sheet": "x"}, transcribed("'x'", "Sheet")),
         (
             to_json(Bytes(b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1")),
             {},
-            "of the old format .xls: save it as .xlsx",
+            transcribed(),
         ),
-        (to_json(Bytes(b"PK\x03\x04 and nothing more")), {}, "it is no Excel file"),
+        (to_json(Bytes(b"PK\x03\x04 and nothing more")), {}, transcribed()),
         (
             "a,b",
             {"input_type": "EXCEL"},
-            "an Excel file is bytes, as an http step gives them, and this is text",
+            transcribed("text"),
         ),
         (
             workbook(["a", "b"], ["x", 1]),
             {"types": {"b": "boolean", "a": "number"}},
-            "line 2, column 'a': 'x' is no",
+            transcribed("2", "'a'", "'x'"),
         ),
         (
             workbook(["a", None, None], [1, 2, 3]),
             {},
-            "has no names for the columns 2 and 3",
+            transcribed("2", "3"),
         ),
     ],
 )
-def test_what_cannot_be_read_says_why(file: Any, data: Any, message: str) -> None:
+def test_what_cannot_be_read_says_why(file: Any, data: Any, message: Transcribed) -> None:
     with pytest.raises(StepFailed) as failed:
         parse(file, **data)
-    assert message in str(failed.value)
+    assert str(failed.value) == message
 
 
 def test_a_file_that_unfolds_to_too_much_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(excel, "unpacked_bytes_max", 1000)
-    with pytest.raises(StepFailed, match=r"the file unfolds to [0-9]+ bytes, over the limit of 1000"):
+    with pytest.raises(StepFailed, check=transcribed("1000")):
         parse(workbook(["a"]))
 
 
@@ -141,12 +142,12 @@ def test_what_is_written_openpyxl_reads_and_parse_too() -> None:
 @pytest.mark.parametrize(
     ("value", "message"),
     [
-        ("x" * 32_768, "a cell of Excel holds 32767 characters"),
-        ("a\0", "has a character that Excel does not know"),
+        ("x" * 32_768, transcribed("32767")),
+        ("a\0", transcribed()),
     ],
 )
-def test_what_excel_cannot_hold_is_an_error(value: str, message: str) -> None:
-    with pytest.raises(StepFailed, match=message):
+def test_what_excel_cannot_hold_is_an_error(value: str, message: Transcribed) -> None:
+    with pytest.raises(StepFailed, check=message):
         written([{"a": value}])
 
 
@@ -173,9 +174,9 @@ def test_units_and_totals_are_no_rows_here_either() -> None:
     units = workbook(["name", "price"], [None, "$"], ["Tea", 2.5], ["Rice", 3])
     totals = workbook(["name", "price"], ["Tea", 2.5], ["Rice", 3], ["Total", 5.5])
     for types in ({}, {"price": "number"}):
-        with pytest.raises(StepFailed, match="line 2 looks like the units"):
+        with pytest.raises(StepFailed, check=transcribed("2")):
             parse(units, types=types)
-        with pytest.raises(StepFailed, match="line 4 looks like the totals"):
+        with pytest.raises(StepFailed, check=transcribed("4")):
             parse(totals, types=types)
         rows = [{"name": "Tea", "price": 2.5}, {"name": "Rice", "price": 3}]
         assert parse(units, types=types, skip=[2]) == parse(totals, types=types, skip=[-1]) == rows

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from workflow.findings import findings
 from workflow.payload import load
 from workflow.plan import compile_plan
@@ -58,7 +59,7 @@ def test_syntaxes_that_there_are_not_and_options_that_change_nothing() -> None:
         "'p' fails: 'PDF' is"
     )
     assert warnings(("p", "parse", {"input_type": "json", "types": {}})) == {
-        "nodes[1].data.types": "passed over: it is of CSV, EXCEL, TSV, XML, not of JSON"
+        "nodes[1].data.types": transcribed("CSV, EXCEL, TSV, XML", "JSON")
     }
     assert warnings(("f", "format", {"output_type": "YAML", "pretty_print": True})).keys() == {
         "nodes[1].data.pretty_print"
@@ -68,5 +69,5 @@ def test_syntaxes_that_there_are_not_and_options_that_change_nothing() -> None:
 
 def test_rows_without_a_header_say_their_columns() -> None:
     bare = {"output_type": "CSV", "include_headers": False}
-    assert "name them in columns" in warnings(("f", "format", bare))["nodes[1].data"]
+    assert warnings(("f", "format", bare))["nodes[1].data"] == transcribed()
     assert warnings(("f", "format", {**bare, "columns": ["a"]})) == {}

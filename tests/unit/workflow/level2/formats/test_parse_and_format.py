@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from workflow.steps.base import StepFailed
 from workflow.yaml_text import read_yaml
@@ -71,7 +72,7 @@ def test_what_a_text_looks_like_it_is(text: str, value: Any) -> None:
 def test_a_value_that_is_no_text_needs_no_parse() -> None:
     assert parse([{"a": "01"}]) == [{"a": "01"}]
     assert parse(5) == 5
-    with pytest.raises(StepFailed, match="it is no text but an array"):
+    with pytest.raises(StepFailed, check=transcribed()):
         parse([1], input_type="CSV")
 
 
@@ -194,24 +195,24 @@ def test_what_is_written_is_quoted_where_readers_need_it() -> None:
 @pytest.mark.parametrize(
     ("value", "kind", "options", "message"),
     [
-        ([1], "CSV", {}, "a table is an array of objects, or one object; element 0 is a number"),
-        ("a", "TSV", {}, "got a text"),
-        ([{"a": 1}], "CSV", {"delimiter": '"'}, "cannot separate cells"),
+        ([1], "CSV", {}, transcribed("0")),
+        ("a", "TSV", {}, transcribed()),
+        ([{"a": 1}], "CSV", {"delimiter": '"'}, transcribed()),
         (
             [{"a": 1}],
             "XML",
             {},
-            'give an object with one key that is no array, as in {"orders": …}; got array',
+            transcribed("array"),
         ),
-        ({"a b": 1}, "XML", {}, "'a b' is no name of an element"),
-        ({"a": "\0"}, "XML", {}, "XML has no character U+0000"),
-        ({"a": 1}, "PDF", {}, "unsupported output type: PDF (supported: JSON, JSONL, CSV, "),
+        ({"a b": 1}, "XML", {}, transcribed("a b")),
+        ({"a": "\0"}, "XML", {}, transcribed("U+0000")),
+        ({"a": 1}, "PDF", {}, transcribed("PDF", "JSON, JSONL, CSV")),
     ],
 )
-def test_what_cannot_be_written_says_why(value: Any, kind: str, options: Any, message: str) -> None:
+def test_what_cannot_be_written_says_why(value: Any, kind: str, options: Any, message: Transcribed) -> None:
     with pytest.raises(StepFailed) as failed:
         write(value, kind, **options)
-    assert message in str(failed.value)
+    assert str(failed.value) == message
 
 
 TEXTS = [

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.level2.formats.csv_reading import read_csv
 from workflow.level2.formats.tables import TableOptions, TableWrong
 
@@ -103,7 +104,7 @@ def test_lines_are_left_out_wherever_they_stand() -> None:
     assert [row["n"] for row in rows] == [float(number) for number in range(30_000) if number != 25_000]
     assert read("n,b\nTotal,6\n", skip=[]) == [{"n": "Total", "b": 6.0}]
     assert read("n,b\n", skip=[-1]) == [], "the names stay"
-    with pytest.raises(TableWrong, match="skip names line 3, and no row begins there"):
+    with pytest.raises(TableWrong, check=transcribed("3")):
         read('n,b\n"1\n2",3\n', skip=[3])
 
 
@@ -182,37 +183,37 @@ def test_rows_that_are_read_in_blocks_are_those_of_the_text() -> None:
     [
         (
             "a,b\n1,2\n1,2,3\n",
-            "line 3 has 3 cells, separated by a comma, and the header in line 1 has 2: a cell with",
+            transcribed("3", "1", "2"),
         ),
         (
             'a;b\n"x\ny";2\n\n3\n',
-            "line 5 has 1 cell, separated by a semicolon, and the header in line 1 has 2: it is cut",
+            transcribed("5", "1", "2"),
         ),
         (
             "Shop,7\nDay,8\n\na,b,c\n1,2,3\n",
-            'line 4 has 3 cells, .* in another line, give its number as "header"',
+            transcribed("4", "3"),
         ),
-        ('a,b\n1,2\n"x,1\n2,3\n', "line 3: a cell begins with a quote, and no quote closes it"),
-        ('a,b\n1,"say "yes""\n', "line 2: a cell in quotes goes on behind the quote that closes it"),
+        ('a,b\n1,2\n"x,1\n2,3\n', transcribed("3")),
+        ('a,b\n1,"say "yes""\n', transcribed("2")),
         (
             "name,\nTea,n/a\nRice,5\n",
-            'line 1 names all columns but one, and the next line may .* as "header"',
+            transcribed("1"),
         ),
-        ("g,,h,\n1,2,3,4\n", "line 1, taken as the header, has no names for the columns 2 and 4"),
+        ("g,,h,\n1,2,3,4\n", transcribed("1", "2", "4")),
         (
             "id,name,qty,price\n,,-,$\n1,Tea,2,2.5\n2,Rice,1,3\n",
-            r"""line 2 looks like the units of the columns \('-', '\$'\): "skip": \[2\] leaves it out, and""",
+            transcribed("2", "('-', '$')", "[2]"),
         ),
         (
             "id,name,qty\n1,Tea,2\n2,Rice,1\nTotal,,3\n\n",
-            r"""line 4 looks like the totals of the lines above it \('Total'\), .* "skip": \[-1\] leaves""",
+            transcribed("4", "('Total')"),
         ),
-        ("name,price\nTea,1.5\nRice,2.25\nSumme:,3.75\n", "line 4 looks like the totals"),
-        ("name;price\nTea;1,50\nRice;2,00\n;\nรวม;3,50\n", "line 5 looks like the totals"),
+        ("name,price\nTea,1.5\nRice,2.25\nSumme:,3.75\n", transcribed("4")),
+        ("name;price\nTea;1,50\nRice;2,00\n;\nรวม;3,50\n", transcribed("5")),
     ],
 )
-def test_what_a_text_does_not_tell_is_an_error_with_its_line(text: str, message: str) -> None:
-    with pytest.raises(TableWrong, match=message):
+def test_what_a_text_does_not_tell_is_an_error_with_its_line(text: str, message: Transcribed) -> None:
+    with pytest.raises(TableWrong, check=message):
         read(text)
 
 
@@ -229,11 +230,9 @@ def test_options_say_outright_what_the_text_does_not() -> None:
         {"column_1": 3.0, "column_2": 4.0},
     ]
     assert read("a,b\n1,2\n", types={"*": "text", "b": "number"}) == [{"a": "1", "b": 2.0}]
-    with pytest.raises(TableWrong, match="header is said to stand in line 9, and the text has fewer lines"):
+    with pytest.raises(TableWrong, check=transcribed("9")):
         read("a,b\n", header=9)
-    with pytest.raises(
-        TableWrong, match="types names the column 'prise', which the table has not; did you mean 'price'"
-    ):
+    with pytest.raises(TableWrong, check=transcribed("prise", "price")):
         read("sku,price\n", types={"prise": "number"})
 
 
@@ -295,40 +294,42 @@ def test_a_column_whose_type_is_said(kind: str, cells: list[str], values: list[A
 @pytest.mark.parametrize(
     ("kind", "cells", "message"),
     [
-        ("number", ["5", "", "n/a"], "line 4, column 'v': 'n/a' is no number"),
+        ("number", ["5", "", "n/a"], transcribed("4", "'v'", "n/a")),
         (
             "number",
             ["1,5", "1.5"],
-            "line 3, column 'v': '1.5' and '1,5' in the same column have different decimal signs",
+            transcribed("3", "'v'", "1.5", "1,5"),
         ),
         (
             "number",
             ["1,234"],
-            "line 2, column 'v': '1,234' may have a decimal comma or not: say \"decimal_comma\" or",
+            transcribed("2", "'v'", "1,234"),
         ),
-        ("decimal_point", ["1,50"], "'1,50' is no number with a decimal point"),
-        ("number", ["nan"], "'nan' is no number"),
-        ("number", ["1_000"], "'1_000' is no number"),
-        ("number", ["5 kg", "900 g"], "'900 g' and '5 kg' in the same column have different units"),
-        ("number", ["5 kg", "900"], "'900' and '5 kg' in the same column have different units"),
-        ("number", ["$5", "7 €"], "'7 €' and '\\$5' in the same column have different units"),
-        ("number", ["about 5"], "'about 5' is no number"),
-        ("number", ["0x10"], "'0x10' is no number"),
-        ("number", ["31.01.2026"], "'31.01.2026' is no number"),
-        ("number", ["2026-01-31"], "'2026-01-31' is no number"),
-        ("number", ["(5"], "'\\(5' is no number"),
-        ("number", ["12:30"], "'12:30' is no number"),
-        ("boolean", ["maybe"], "'maybe' is neither true nor false"),
-        ("date", ["01/02/2026"], 'may have its day or its month first: say "day_first" or "month_first"'),
-        ("date", ["31/01/2026", "1/31/2026"], "line 3, .* have day and month in different order"),
-        ("date", ["31.02.2026"], "'31.02.2026' is no date"),
-        ("date", ["31.01.26"], "'31.01.26' is no date"),
-        ("date", ["2026-01-31 25:00"], "is no date"),
-        ("date", ["soon"], "'soon' is no date"),
-        ("date", ["5"], "'5' is no date"),
-        ("month_first", ["31/01/2026"], "'31/01/2026' is no date"),
+        ("decimal_point", ["1,50"], transcribed("1,50", "point")),
+        ("number", ["nan"], transcribed("nan")),
+        ("number", ["1_000"], transcribed("1_000")),
+        ("number", ["5 kg", "900 g"], transcribed("900 g", "5 kg")),
+        ("number", ["5 kg", "900"], transcribed("900", "5 kg")),
+        ("number", ["$5", "7 €"], transcribed("7 €", "'$5'")),
+        ("number", ["about 5"], transcribed("5'")),
+        ("number", ["0x10"], transcribed("0x10")),
+        ("number", ["31.01.2026"], transcribed("31.01.2026")),
+        ("number", ["2026-01-31"], transcribed("2026-01-31")),
+        ("number", ["(5"], transcribed("'(5'")),
+        ("number", ["12:30"], transcribed("12:30")),
+        ("boolean", ["maybe"], transcribed("maybe")),
+        ("date", ["01/02/2026"], transcribed()),
+        ("date", ["31/01/2026", "1/31/2026"], transcribed("3")),
+        ("date", ["31.02.2026"], transcribed("31.02.2026")),
+        ("date", ["31.01.26"], transcribed("31.01.26")),
+        ("date", ["2026-01-31 25:00"], transcribed()),
+        ("date", ["soon"], transcribed("soon")),
+        ("date", ["5"], transcribed("'5'")),
+        ("month_first", ["31/01/2026"], transcribed("31/01/2026")),
     ],
 )
-def test_a_cell_that_is_not_of_the_type_that_is_said(kind: str, cells: list[str], message: str) -> None:
-    with pytest.raises(TableWrong, match=message):
+def test_a_cell_that_is_not_of_the_type_that_is_said(
+    kind: str, cells: list[str], message: Transcribed
+) -> None:
+    with pytest.raises(TableWrong, check=message):
         read("k;v\n" + "".join(f"k;{cell}\n" for cell in cells), types={"v": kind})

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed, transcribed
 from workflow.level2.formats.xml_values import XmlWrong, read_xml, write_xml
 
 ORDERS = """
@@ -47,17 +48,17 @@ def test_what_an_element_becomes(text: str, types: Any, value: Any) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("\n<a>\n<b></a>", "line 3, column 6: mismatched tag"),
-        ('<!DOCTYPE a [<!ENTITY x "y">]><a>&x;</a>', "it declares entities"),
-        ('<!DOCTYPE a [<!ENTITY x SYSTEM "file:///etc/hostname">]><a>&x;</a>', "it declares entities"),
-        ("<a>" * 200 + "</a>" * 200, "nested more than 100 levels deep"),
-        ("<a>x</a><b/>", "junk after document element"),
+        ("\n<a>\n<b></a>", transcribed("3", "6", "mismatched tag")),
+        ('<!DOCTYPE a [<!ENTITY x "y">]><a>&x;</a>', transcribed()),
+        ('<!DOCTYPE a [<!ENTITY x SYSTEM "file:///etc/hostname">]><a>&x;</a>', transcribed()),
+        ("<a>" * 200 + "</a>" * 200, transcribed("100")),
+        ("<a>x</a><b/>", transcribed("junk after document element")),
     ],
 )
-def test_what_is_no_xml_or_more_than_a_value_is_refused(text: str, message: str) -> None:
-    with pytest.raises(XmlWrong, match=message):
+def test_what_is_no_xml_or_more_than_a_value_is_refused(text: str, message: Transcribed) -> None:
+    with pytest.raises(XmlWrong, check=message):
         read_xml(text, {})
-    with pytest.raises(XmlWrong, match="'x' is no number"):
+    with pytest.raises(XmlWrong, check=transcribed("'x'")):
         read_xml("<a><b>x</b></a>", {"b": "number"})
 
 
