@@ -16,8 +16,6 @@ import gzip
 import json
 import re
 import shutil
-import tempfile
-import zipfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from time import monotonic
@@ -27,6 +25,7 @@ from playwright.async_api import Browser, Page, async_playwright
 
 from benchmarks.load_client import ask, post
 from benchmarks.node_under_test import Node, running_nodes
+from benchmarks.nodes_from import released
 from benchmarks.report import machine, print_table
 from thaiyyal.credentials import local_access
 
@@ -177,13 +176,7 @@ async def measured(browser: Browser, tree: Path, options: argparse.Namespace) ->
 
 async def main(options: argparse.Namespace) -> None:
     print_table("machine", list(machine().items()))
-    with tempfile.TemporaryDirectory(prefix="thaiyyal-release-") as folder:
-        release = Path(folder)
-        with zipfile.ZipFile(
-            ROOT / f"tests/data/releases/thaiyyal_node-{options.release}-py3-none-any.whl"
-        ) as wheel:
-            wheel.extractall(release)
-        (release / "benchmarks").symlink_to(ROOT / "benchmarks")  # the steps that its node loads
+    with released(options.release) as release:
         before, present = first_load(release), first_load(ROOT)
         growth = f"{present / before - 1:+.1%}, of {GROWTH_MAX:+.0%} at most"
         print_table(

@@ -15,13 +15,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.history import source_of
 from node.build import ask_git
 from node.interpreter import interpreter_facts
 
@@ -94,10 +94,8 @@ def _steps_only() -> Path:
 
 @contextmanager
 def released(version: str) -> Iterator[Path]:
-    """A tree that nodes of an earlier release run from, with the steps of these benchmarks."""
+    """Provide the code of an earlier version or commit, with the steps of these benchmarks."""
     with tempfile.TemporaryDirectory() as folder:
-        [wheel] = (ROOT / "tests" / "data" / "releases").glob(f"*-{version}-*.whl")
-        with zipfile.ZipFile(wheel) as files:
-            files.extractall(folder)
+        shutil.copytree(source_of(version), folder, dirs_exist_ok=True)
         (Path(folder) / "benchmarks").symlink_to(ROOT / "benchmarks")
         yield Path(folder)

@@ -51,9 +51,10 @@ class NodeProcess:
         command += ["--log-format", "json", *self.options]
         with self.log_path.open("ab") as log:
             self._log_from = log.tell()
-            self.process = forks.start(
-                command, cwd=self.cwd, env=self.env, streams=(0, log.fileno(), log.fileno())
-            )
+            self.process = self._spawn(command, (0, log.fileno(), log.fileno()))
+
+    def _spawn(self, command: Sequence[str | Path], streams: Sequence[int]) -> subprocess.Popen[bytes]:
+        return forks.start(command, cwd=self.cwd, env=self.env, streams=streams)
 
     def start(self) -> NodeProcess:
         """Start the process and wait until it is ready."""
@@ -134,6 +135,22 @@ class NodeProcess:
         """Its exit status, once it has ended by itself."""
         assert self.process is not None
         return self.process.wait(STOP_TIMEOUT_S)
+
+
+class PatchedNode(NodeProcess):
+    """A node that runs the Python code in `patch` before it starts. Its runners and other children run it too."""
+
+    patch = ""
+
+    def _spawn(self, command: Sequence[str | Path], streams: Sequence[int]) -> subprocess.Popen[bytes]:
+        # The folder of a script is on its import path, which the node passes to its children.
+        script = self.data_dir.with_name(f"{self.data_dir.name}-patch") / "sitecustomize.py"
+        script.parent.mkdir(exist_ok=True)
+        script.write_text(
+            f"{self.patch}\nif __name__ == '__main__':\n    from cli.main import main\n    main()\n"
+        )
+        arguments = [str(word) for word in command[len(self.program) :]]
+        return forks.start_script(script, arguments, env=self.env, streams=streams)
 
 
 @contextmanager

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import zipfile
 
 import pytest
 from graphql import (
@@ -18,13 +17,14 @@ from graphql import (
     validate_schema,
 )
 
+from benchmarks.history import LAST_RELEASE, source_of
 from node.features.api import routes
 from node.graphql import names
 from node.graphql.federation import text_of
 from node.graphql.paging import PAGED
 from node.graphql.schema import schema_of
 from tests.transcripts import transcribed
-from tests.unit.graphql.schema_file import PATH, ROOT, openapi, schema
+from tests.unit.graphql.schema_file import PATH, openapi, schema
 
 OPERATIONS = {
     entry["operationId"]: (f"{method.upper()} {path}", entry)
@@ -228,11 +228,8 @@ def breaks(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
 
 
 def test_no_program_of_the_last_release_breaks() -> None:
-    wheels = (ROOT / "tests" / "data" / "releases").glob("*.whl")
-    newest = max(wheels, key=lambda path: [int(part) for part in path.name.split("-")[1].split(".")])
-    with zipfile.ZipFile(newest) as wheel:
-        name = str(PATH.relative_to(ROOT))
-        text = wheel.read(name).decode() if name in wheel.namelist() else PATH.read_text()
+    [released] = (source_of(LAST_RELEASE) / "node").rglob("schema.graphql")
+    text = released.read_text()
     assert breaks(build_schema(text, assume_valid_sdl=True), schema()) == []
 
 

@@ -13,13 +13,12 @@ from typing import Any
 
 import pytest
 
+from benchmarks.history import source_of
 from tests.transcripts import Transcribed, transcribed
 from workflow.level2.functions import FUNCTIONS
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError, Scope, as_before
 from workflow.level2.zones import zone_names, zone_of
-
-RELEASES = Path(__file__).parents[3] / "data" / "releases"
 
 
 def evaluate(text: str) -> Any:
@@ -178,13 +177,15 @@ def test_an_offset_with_seconds_keeps_the_day_and_the_moment() -> None:
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_rows_say_which_calls_a_release_refuses(release: str) -> None:
     """Keys of policies are computed by replicas of both versions: there it has to be known."""
-    [wheel] = RELEASES.glob(f"thaiyyal_node-{release}-*.whl")
     code = (
         "import json; from workflow.level2.functions import FUNCTIONS as F;"
         "print(json.dumps({name: [row.least, row.most] for name, row in F.items()}))"
     )
     done = subprocess.run(
-        [sys.executable, "-P", "-c", code], env={"PYTHONPATH": str(wheel)}, capture_output=True, check=True
+        [sys.executable, "-P", "-c", code],
+        env={"PYTHONPATH": str(source_of(release))},
+        capture_output=True,
+        check=True,
     )
     known = json.loads(done.stdout)
     most = 9

@@ -1,0 +1,493 @@
+"""The contents of the samples. Each function stores data on an old node and returns the values that a test needs.
+
+The functions run in the order of this file. A sample has the contents of its own level and of all earlier levels.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import asdict
+from urllib.request import Request, urlopen
+
+from tests.features.analytics.hands import QUICK, rows
+from tests.features.templates.to_be_used import greeting, values_of, written
+from tests.marked import Person, flow, step
+from tests.node_process import NodeProcess
+from tests.planted import FAULTS, plant
+from tests.releases_rig import FAILS, giving
+from tests.ssh_keys import Key
+from tests.stored_data.samples import OPENED_AT
+from tests.waiting import eventually
+from tests.wheels import make_wheel
+from thaiyyal.client import Start, SyncClient
+from thaiyyal.errors import ApiError
+from thaiyyal.files import File
+
+CONTENTS: dict[Callable, range] = {}
+SHORT_HISTORY = ("--limit", "history_keep_max=1")
+COUNT_STEPS = "SELECT count(*), count(node) FROM steps WHERE workflow = 'quick'"
+LOOP = flow(
+    step("double", "expression", expression="inputs.n * 2 - 1"),
+    step("loop", "while_loop", condition="input <= inputs.n * 2"),
+    step("pause", "delay", duration="150ms"),
+    step("more", "expression", expression="item + 1"),
+    step("end", "expression", expression="input.final_value"),
+    edges="double>loop loop.body>pause pause>more loop.done>end",
+)
+"""This workflow runs two iterations with a timer in each, and returns 2n + 1."""
+WAITS = flow(
+    step("first", "expression", expression="inputs.n + 1"),
+    step("approval", "wait_signal", name="approval"),
+    step("end", "expression", expression="node.first * 10"),
+    edges="first>approval approval>end",
+)
+ECHO = flow(
+    step("a", "set", values={"value": "{{ inputs.value }}"}),
+    step("b", "delay", duration="10ms"),
+    step("c", "expression", expression="node.a.value"),
+    edges="a>b b>c",
+)
+SPECIAL_VALUES = [{"file": File(b"\x89" * size, "image/png"), "n": 2**70} for size in (4, 50_000)]
+SIZED = flow(
+    step("sum", "expression", {"policy": {"resources": {"cpu": 0.5, "memory": "256MiB"}}}, expression="1 + 1")
+)
+PACKAGE = """
+import asyncio, pathlib
+from thaiyyal import Connection, Event, Secret, StepFailed, step_type, trigger
+
+class Safe(Connection):
+    word: Secret
+
+@step_type("counter.times", effect="read")
+async def times(*, n: int, connection: Safe) -> int:
+    return n * len(connection.word)
+
+@step_type("counter.even", effect="read")
+async def even(*, n: int) -> int:
+    if n % 2:
+        raise StepFailed("the number is odd", code="odd")
+    return n
+
+@trigger("counter.raised")
+async def raised(*, position: str | None):
+    # The file lies beside the data directory, so the stored trigger needs no path.
+    file = next(up / "count" for up in pathlib.Path(__file__).parents if (up / "count").exists())
+    n = int(position or 0)
+    while True:
+        while n < int(file.read_text() or 0):
+            n += 1
+            yield Event({"n": n}, position=str(n))
+        await asyncio.sleep(0.1)
+"""
+EVENT_LOG = b"""<log><trace><string key="concept:name" value="case"/><event>
+<string key="concept:name" value="pack"/><date key="time:timestamp" value="2020-06-09T10:00:00Z"/>
+</event></trace></log>"""
+
+
+def since(level: int, *, before: int = sys.maxsize):
+    """Register a function for the samples of these feature levels."""
+
+    def register(store):
+        CONTENTS[store] = range(level, before)
+        return store
+
+    return register
+
+
+def level_of(node):
+    return node.request("GET", "/v1/cluster")["feature_level"]
+
+
+def wait_for_approval(client, id):
+    eventually(
+        lambda: "signal approval:boss" in [each.waits_for for each in client.get(id, steps=True).steps or ()],
+        what="a pending approval",
+    )
+
+
+def wait_for_rows(node, sql, expected):
+    def check():
+        assert (found := rows(node, sql)) == expected, found
+        return True
+
+    eventually(check, what=f"{expected} from {sql}", every_s=0.2)
+
+
+def scheduled_outputs(client, name, count):
+    """Wait until a schedule has started `count` executions, and return their outputs, oldest first."""
+
+    def ended():
+        log = client.schedules.log(name)[0]
+        return sum(each.status is not None for each in log) >= count and log
+
+    log = eventually(ended, what=f"{count} executions of {name}")
+    return [client.get(each.execution_id).final_output for each in reversed(log)]
+
+
+def caller(node, token):
+    return Person(node, Authorization=f"Bearer {token}")
+
+
+def _token(node, tenant, name, role="admin"):
+    return Person(node).post("/v1/access/tokens", name=name, role=role, tenant=tenant)["text"]
+
+
+def _responses(person, *paths):
+    return {path: person.get(path) for path in paths}
+
+
+def _count_history(node, source):
+    with contextlib.closing(sqlite3.connect(node.data_dir / "history.db")) as connection:
+        return connection.execute(f"SELECT count(*) FROM {source}").fetchone()[0]
+
+
+@since(13)
+def analytics(node, client):
+    """Store rows that only the analytics tables retain, then restart the node with the default retention."""
+    client.register_workflow(QUICK, workflow_id="quick")
+    client.analytics.put_query("q", COUNT_STEPS)
+    client.analytics.put_goal("quick", share=0.9)
+    node.request("PUT", "/v1/analytics/dashboards/week", {"panels": [{"title": "Steps", "query": "q"}]})
+    urlopen(Request(f"{node.address}/v1/analytics/logs/packing", EVENT_LOG, method="PUT")).close()
+    for count in (1, 2, 3):
+        client.run(workflow_id="quick")
+        wait_for_rows(node, COUNT_STEPS, [[count, count]])
+    eventually(lambda: len(client.list().executions) < 3, what="a pruned history", every_s=0.5)
+    assert node.stop() == 0
+    node.options = node.options[: -len(SHORT_HISTORY)]
+    node.start()
+    return {
+        "sql": COUNT_STEPS,
+        "steps_without_usage": 3 if level_of(node) == 13 else 0,
+        "responses": _responses(Person(node), "/v1/analytics/dashboards/week"),
+    }
+
+
+@since(1, before=13)
+def history_without_analytics(node, client):
+    client.register_workflow(QUICK, workflow_id="quick")
+    return [client.run(workflow_id="quick").id for _ in range(3)]
+
+
+@since(19)
+def regions(node, client):
+    """Drill and drain the region of a worker. The worker then leaves, so that no test dials its old port."""
+    admin = Person(node)
+    token = admin.post("/v1/cluster/tokens", role="any", ttl_s=600, uses=1)["text"]
+    options = ["--join", node.wait_event("node.ready")["cluster"], "--token", token, "--insecure"]
+    options += ["--role", "worker", "--region", "us", "--slots", "1"]
+    options += [
+        "--labels",
+        "class=remote",
+        "--resources",
+        "cpu=1,memory=1GiB",
+    ]  # A class is priced separately.
+    options += ["--master-key-file", str(node.data_dir.with_name("master.key"))]
+    worker = NodeProcess(node.cwd / "worker", *options, env=node.env)
+    worker.cwd = node.cwd
+    try:
+        worker.start()
+        eventually(lambda: admin.post("/v1/regions/us/drill", for_s=60), what="a drill", every_s=0.5)
+        admin.send("DELETE", "/v1/regions/us/drill")
+        eventually(lambda: admin.post("/v1/regions/us/drain"), what="a drain", every_s=0.5)
+        worker.request("POST", "/v1/cluster/leave")
+        eventually(lambda: len(admin.get("/v1/cluster/members")["members"]) == 1, what="a single member")
+    finally:
+        worker.kill()
+    return admin.get("/v1/regions")
+
+
+@since(1, before=15)
+def unrecorded_execution(node, client):
+    return client.start(WAITS, inputs={"n": 1}).id
+
+
+@since(2)
+def special_values(node, client):
+    return [client.run(ECHO, inputs={"value": value}).id for value in SPECIAL_VALUES]
+
+
+@since(3)
+def failed_loop(node, client):
+    """Store a loop whose last step fails until the sample is opened. A retry that repeats `wait` would hang."""
+    workflow = flow(
+        step("each", "for_each", items=[1, 2], max_concurrency=1),
+        step("wait", "wait_signal", name="go"),
+        step("pause", "delay", duration="10ms"),
+        step(
+            "end",
+            "expression",
+            expression=f"item == 1 || toEpoch(now()) > {OPENED_AT - 60} ? item * 10 : inputs.no.such * 2",
+        ),
+        edges="each.item>wait wait>pause pause>end",
+    )
+    id = client.start(workflow).id
+    for _ in range(2):
+        client.signal(id, "go")
+    assert client.wait(id).status == "failed"
+    return id
+
+
+@since(4)
+def schedules(node, client):
+    """Store a schedule with one run. Its next time falls between writing and opening the sample."""
+    client.register_workflow(giving(4), workflow_id="daily")
+    node.request("PUT", "/v1/schedules/daily", {"workflow": "daily", "when": {"cron": "29 12 * * *"}})
+    node.request("POST", "/v1/schedules/daily/run", {})
+    return scheduled_outputs(client, "daily", 1)
+
+
+@since(5)
+def four_eyes(node, client):
+    tokens = {name: _token(node, "bank", name) for name in ("ann", "bob")}
+    ann = caller(node, tokens["ann"])
+    author = caller(node, _token(node, "bank", "art", "author"))
+    id = ann.start(flow(step("boss", "approval", needed=2)), {})["id"]
+    with SyncClient(node.address, token=tokens["ann"]) as bank:
+        wait_for_approval(bank, id)
+    ann.post(f"/v1/executions/{id}/signals/approval:boss", payload={"approved": True})
+    policy = (
+        '@id("review") @agree("1 of role:admin") '
+        'forbid (principal, action == Action::"workflows:write", resource) '
+        'unless { principal in Role::"admin" };'
+    )
+    ann.send("PUT", "/v1/access/rules", {"text": policy})
+    request = author.register("pay", giving(5))["request"]
+    return {"bob": tokens["bob"], "execution": id, "policy": policy, "request": request}
+
+
+@since(6)
+def forms_and_drafts(node, client):
+    admin = Person(node)
+    id = client.start(flow(step("boss", "approval", form={"limit": {"type": "number"}}, remind="24h"))).id
+    wait_for_approval(client, id)
+    admin.send("PUT", "/v1/drafts/mine", {"workflow": giving(6)})
+    test_run = admin.post("/v1/trials", workflow=giving(6), step="a", wait_s=30)["id"]
+    return {"execution": id, "responses": _responses(admin, "/v1/drafts/mine", f"/v1/trials/{test_run}")}
+
+
+@since(7)
+def secrets_and_signatures(node, client):
+    token = _token(node, "vault", "cy")
+    admin, key, file = (
+        caller(node, token),
+        Key(node.cwd / "cy"),
+        json.dumps(giving(7, workflow_id="signed")).encode(),
+    )
+    admin.send("PUT", "/v1/secrets/stored", {"value": "sesame"})
+    policy = (
+        'permit (principal in Workflow::"signed", action == Action::"secret", resource == Secret::"stored");'
+    )
+    admin.send("PUT", "/v1/access/rules", {"text": policy})
+    admin.post("/v1/access/keys/cy", key=key.public)
+    admin.post(
+        "/v1/workflows", id="signed", file=base64.b64encode(file).decode(), signatures=[key.sign(file)]
+    )
+    (node.data_dir.parent / "secrets" / "db").write_text("sesame")
+    node.request("PUT", "/v1/secrets/db/link", {"place": "file:db"})
+    paths = ("/v1/secrets", "/v1/access/rules", "/v1/access/keys", "/v1/workflows/signed")
+    return {
+        "token": token,
+        "tenant_responses": _responses(admin, *paths),
+        "responses": _responses(Person(node), "/v1/secrets", "/.well-known/jwks.json"),
+    }
+
+
+@since(8)
+def personal_data(node, client):
+    token = _token(node, "clinic", "di")
+    admin = caller(node, token)
+    admin.register("visit", giving(8, subject="inputs.email", inputs={"email": {"class": "personal"}}))
+    ann, bob = (admin.run("visit", {"email": f"{name}@example.org"}) for name in ("ann", "bob"))
+    admin.send("PUT", "/v1/data/holds/court", {"why": "a lawsuit", "subject": "ann@example.org"})
+    admin.post("/v1/data/erasures", subject="bob@example.org", why="a request", now=True)
+    eventually(lambda: "erased" in str(admin.inputs(bob)), what="the erasure")
+    inputs = {each["id"]: admin.inputs(each) for each in (ann, bob)}
+    return {"token": token, "inputs": inputs, "responses": _responses(admin, "/v1/data/holds")}
+
+
+@since(9)
+def access_review(node, client):
+    admin = Person(node)
+    id = "token:" + admin.post("/v1/access/tokens", name="reviewed", role="viewer")["id"]
+    admin.post("/v1/access/review", keep=[id])
+    return next(each for each in admin.get("/v1/access/review")["entries"] if each["id"] == id)
+
+
+@since(10)
+def canary_and_migration(node, client):
+    client.register_workflow(giving(1), workflow_id="gone")
+    client.delete_workflow("gone")
+    client.register_workflow(giving(1), workflow_id="tax")
+    client.register_workflow(FAILS, workflow_id="tax", hold=True)
+    client.releases.set_label("tax@2", "staging")
+    for _ in range(10):
+        client.run(workflow_id="tax")
+    client.releases.release("tax@2", reason="new rates")
+    for _ in range(2):  # A third failure rolls the release back.
+        client.start(workflow_id="tax", wait_s=20)
+    client.register_workflow(WAITS, workflow_id="moved")
+    id = client.start(workflow_id="moved", inputs={"n": 1}).id
+    client.register_workflow(json.loads(json.dumps(WAITS).replace("* 10", "* 100")), workflow_id="moved")
+    client.migrations.wait("moved", client.migrations.start("moved", from_version=1, to=2).id)
+    return id
+
+
+@since(1, before=10)
+def versions_without_labels(node, client):
+    for number in (1, 2, 3, 4):
+        client.register_workflow(giving(number), workflow_id="order")
+        id = client.run(workflow_id="order").id
+    return id
+
+
+@since(11)
+def packages(node, client):
+    node.data_dir.with_name("count").write_text("1")
+    client.packages.add([make_wheel(node.cwd, "counter", PACKAGE)])
+    client.connections.set("safe", {"word": "sesame-ten"}, type="safe")
+    workflow = flow(step("a", "counter.times", n="{{ inputs.n }}", connection="safe"))
+    client.register_workflow(workflow, workflow_id="times")
+    client.schedules.put("each", {"workflow": "times", "when": {"counter.raised": {}}})
+    return scheduled_outputs(client, "each", 1)
+
+
+@since(12)
+def trusted_documents(node, client):
+    return {
+        "document": client.access.put_document("{ whoAmI { role } }").id,
+        "token": client.access.create_token("display", role="viewer", documents_only=True).text,
+    }
+
+
+@since(13, before=14)
+def usage_without_cost(node, client):
+    client.register_workflow(giving(13), workflow_id="unpriced")
+    client.run(workflow_id="unpriced")
+    [usage] = client.usage(workflow="unpriced")["usage"]
+    return [usage]
+
+
+@since(14)
+def cost(node, client):
+    """Store prices, usage and a budget that blocks an execution.
+
+    The price of a CPU second is the cost of the node divided by its capacity, both up to the end of the current minute.
+    A new node is charged for a moment before its capacity is recorded. That distorts the price if the node starts late
+    in a minute, so the clock of the generator starts on a full minute.
+    """
+    token = _token(node, "shop", "ed")
+    admin = caller(node, token)
+    admin.register("sized", SIZED)
+    node.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "3600"}]})
+    admin.run("sized", {})
+    node.request("PUT", "/v1/cost/budgets/shop:month", {"amount": "0.000001"})
+    blocked = admin.start("sized", {})["id"]
+    spent = admin.get("/v1/cost?workflow=sized")["total"]["amount"]
+    return {"token": token, "blocked": blocked, "spent": float(spent)}
+
+
+@since(15)
+def recordings(node, client):
+    ids = plant(client)
+    middle = client.evaluate(ids["loop"], FAULTS["loop"].shows, first=True).at
+    fork = client.fork(ids["loop"], at=middle, paused=True).id
+    return {"ids": ids, "fork": fork, "faults": {name: asdict(fault) for name, fault in FAULTS.items()}}
+
+
+def catalogue_files(template):
+    return {f"greeting/{path}": content for path, content in written(template).items()}
+
+
+@since(16)
+def catalogue(node, client):
+    client.catalogues.add("team", "flows", files=catalogue_files(greeting()))
+    shown = client.templates.get("team/greeting")
+    own = client.templates.use("team/greeting", workflow_id="made", answers={"word": "Hi"})["workflow"]
+    values_of(own, "line")["mine"] = True
+    client.register_workflow(own, workflow_id="made")
+    return {"template": greeting(), "hash": shown["hash"], "workflow": shown["workflow"]}
+
+
+@since(17)
+def breakpoints(node, client):
+    client.register_workflow(giving(17), workflow_id="paused")
+    urlopen(f"{node.address}/v1/executions/{client.run(workflow_id='paused').id}/bundle").read()
+    point = client.breakpoints.add("paused", "a", for_s=7200).id
+    id = client.start(workflow_id="paused").id
+    eventually(lambda: client.breakpoints.get(point).held, what="a paused step")
+    return {"breakpoint": point, "execution": id}
+
+
+@since(18)
+def suggestions(node, client):
+    retry = {"max_attempts": 3, "initial_interval_s": 0.001, "max_interval_s": 0.001}
+    workflow = flow(step("a", "counter.even", {"policy": {"retry": retry}}, n="{{ inputs.n }}"))
+    client.register_workflow(workflow, workflow_id="even")
+    client.batch([Start(workflow_id="even", inputs={"n": n}) for n in range(60)], wait_s=60)
+    [found] = eventually(
+        lambda: [each for each in client.optimizing.look("even")["suggestions"] if "`odd`" in each["title"]],
+        what="a suggestion",
+        every_s=2,
+    )
+    client.optimizing.try_out("even", [found["number"]], steps=[10, 50], every_s=86_400, min=10)
+    return client.optimizing.suggestions("even")
+
+
+@since(1)
+def executions(node, client):
+    workflow = flow(
+        step("first", "wait_signal", name="go"),
+        step("boss", "approval", approvers=["{{ inputs.boss }}"]),
+        step("end", "expression", expression="'approved by ' + input.by"),
+        edges="first>boss boss>end",
+    )
+    login = node.request("GET", "/v1/whoami")["subject"]
+    boss = "ann" if level_of(node) == 1 else login  # Level 1 has no computed approvers.
+    pending, early = (client.start(workflow, inputs={"boss": boss}).id for _ in range(2))
+    client.signal(pending, "go")
+    with contextlib.suppress(ApiError):  # Level 1 stores this invalid decision, and later levels reject it.
+        client.signal(early, "approval:boss", "yes")
+    wait_for_approval(client, pending)
+    completed = client.run(LOOP, inputs={"n": 1})
+    return {
+        "cluster_id": node.request("GET", "/v1/cluster")["cluster_id"],
+        "login": login,
+        "pending_approval": pending,
+        "early_decision": early,
+        "completed": completed.id,
+        "output": completed.final_output,
+        "version": client.register_workflow(WAITS, workflow_id="orders").version,
+        "waiting": [client.start(workflow_id="orders", inputs={"n": n}).id for n in range(5)],
+        "idempotent": client.start(LOOP, inputs={"n": 2}, idempotency_key="once", wait_s=20).id,
+    }
+
+
+@since(1)
+def audit(node, client):
+    records = node.request("GET", "/v1/audit?limit=500")["records"]
+    if level_of(node) >= 9:
+        node.request("POST", "/v1/audit:seal")
+        source = f"audit WHERE number <= {records[0]['number']}"
+        eventually(lambda: _count_history(node, source) == 0, what="records that only a segment holds")
+    return records
+
+
+@since(1)
+def backup(node, client):
+    command = [*node.program, "backup", "backup", "--node", node.address]
+    command += ["--with-audit"] if level_of(node) >= 9 else []
+    subprocess.run(command, cwd=node.data_dir.parent, env=node.env, check=True, stdout=subprocess.DEVNULL)
+    return "backup"
+
+
+@since(1)
+def log_tail(node, client):
+    """Start an execution just before the node is killed, so that recovery has to replay the Raft log."""
+    return client.start(LOOP, inputs={"n": 3}).id

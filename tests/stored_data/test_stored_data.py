@@ -1,0 +1,98 @@
+"""The current code opens the data directories and backups of every stored format. See tests/data/releases."""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager
+from datetime import datetime
+
+import pytest
+
+from benchmarks.history import versions
+from node.coordinator.state.levels import LEVEL
+from tests import forks
+from tests.node_process import PatchedNode
+from tests.planted import serving
+from tests.releases_rig import giving
+from tests.stored_data import samples
+from tests.stored_data.contents import CONTENTS, level_of
+from tests.waiting import DEADLINE_S, eventually
+
+pytest.register_assert_rewrite("tests.stored_data.checks")
+from tests.stored_data import checks  # noqa: E402
+
+pytestmark = pytest.mark.timeout(300)
+
+IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
+LEVELS = list(versions())
+RELEASED = [1, 19]
+COSTLY = {
+    "analytics",
+    "history_without_analytics",
+    "trusted_documents",
+    "packages",
+    "recordings",
+    "catalogue",
+    "unrecorded_execution",
+}
+"""Costly checks start more processes. Outside the soak, they run on the first and last sample with their data."""
+
+
+@contextmanager
+def opened(folder, level, *, data="data", now=samples.OPENED_AT):
+    with serving(folder) as (_, options):
+        options += samples.node_options(folder, level)
+        node = PatchedNode(folder / data, *options, env={"LOGNAME": samples.USER})
+        node.patch = samples.clock_code(now)
+        try:
+            node.start()
+            eventually(lambda: level_of(node) == LEVEL, what="the current feature level")
+            with node.client() as client:
+                created = datetime.fromisoformat(client.start(giving(1)).raw["created_at"])
+                assert abs(created.timestamp() - now) < 600, "clock.py missed the cluster clock"
+                yield node, client
+        finally:
+            node.kill()
+
+
+def test_every_feature_level_has_a_sample():
+    assert list(range(1, LEVEL + 1)) == LEVELS
+
+
+@pytest.mark.parametrize("level", LEVELS)
+def test_a_data_directory_opens_and_its_work_continues(tmp_path, level):
+    expected = samples.unpack(level, tmp_path)
+    assert expected["commit"] == versions()[level].commit
+    holders = {
+        store.__name__: [each for each in LEVELS if each in levels] for store, levels in CONTENTS.items()
+    }
+    assert holders.keys() == {*checks.CHECKS, "backup"}
+    with opened(tmp_path, level) as (node, client):
+        assert node.request("GET", "/v1/cluster")["cluster_id"] == expected["executions"]["cluster_id"]
+        for name, check in checks.CHECKS.items():
+            levels = holders[name]
+            if level in (levels if IS_SOAK or name not in COSTLY else (levels[0], levels[-1])):
+                check(node, client, expected[name])
+
+
+@pytest.mark.parametrize("level", LEVELS if IS_SOAK else [*RELEASED, 8, 9])
+def test_a_backup_is_restored(tmp_path, level):
+    """Levels 8 and 9 added the key file and the audit segments to backups."""
+    expected = samples.unpack(level, tmp_path)
+    script = tmp_path / "restore.py"
+    script.write_text(f"{samples.clock_code(samples.OPENED_AT)}from cli.main import main\nmain()\n")
+    arguments = ["restore", str(tmp_path / expected["backup"]), "--data-dir", str(tmp_path / "restored")]
+    assert forks.start_script(script, arguments, env=os.environ, streams=(0, 1, 2)).wait(DEADLINE_S) == 0
+    with opened(tmp_path, level, data="restored") as (node, client):
+        for name in ("audit", "executions", "special_values", "personal_data"):
+            if name in expected:
+                checks.CHECKS[name](node, client, expected[name])
+
+
+@pytest.mark.parametrize("level", RELEASED)
+def test_executions_continue_after_five_years_offline(tmp_path, level):
+    id = samples.unpack(level, tmp_path)["executions"]["waiting"][0]
+    with opened(tmp_path, level, now=samples.WRITTEN_AT + 5 * 365 * 86_400) as (node, client):
+        node.wait_event("security.certificate_revived")
+        client.signal(id, "approval")
+        assert checks.output_of(client, id) == 10
