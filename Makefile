@@ -1,6 +1,6 @@
 # Two commands do everything on a fresh machine with Python 3.11+, git and make:
 #   make run     a node, a real workflow on it, its result; stays up until Ctrl-C   (make run ONCE=1 ends after the result)
-#   make test    everything that CI runs; what a missing system package leaves out is named at the end
+#   make test    static checks and all tests except the slow ones, in at most 15 minutes
 SHELL := /bin/bash
 # Of all that are on the PATH the first one that was compiled for speed; looked for once, and only when it is needed.
 PYTHON ?= $(eval PYTHON := $$(shell for p in $$$$(type -ap python3.11 python3.12 python3.13 python3); do \
@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.ready-to-test
 help:
 	@sed -n '2,3p' Makefile | cut -c3-
 	@echo "  make check   ruff, mypy --strict, import rules        make format  rewrite in the house style"
-	@echo "  make unit    unit and conformance tests only          make soak    the long versions (over three hours on two cores)"
+	@echo "  make unit    unit and conformance tests only          make soak    the slow tests; SHARD=kafka runs one shard"
 	@echo "  make dist    single file, wheel, source archive, .pyz and bills of materials, in dist/"
 	@echo "  make docs    the documentation site, in build/site    make packages  the step packages, in dist/packages"
 	@echo "  make bench   W1-W5 on one node, table and JSON        make clean   remove what these commands made"
@@ -39,7 +39,7 @@ run: $(RUN_STAMP)
 	@$(BIN)/python -m examples.quickstart $(if $(ONCE),--once)
 
 test: $(TEST_STAMP)
-	@$(BIN)/python -m tests $(STAGES)
+	@$(BIN)/python -m tests $(TIER)
 
 check: $(TEST_STAMP)
 	@$(BIN)/python -m tests static
@@ -51,7 +51,7 @@ format: $(TEST_STAMP)
 	@$(BIN)/ruff check -q --fix . ; $(BIN)/ruff format .
 
 soak: $(TEST_STAMP)
-	@$(BIN)/python -m tests --soak $(STAGES)
+	@$(BIN)/python -m tests --soak $(SHARD)
 
 bench: $(RUN_STAMP)
 	@for w in w1 w2 w2p w3 w4 w5; do $(BIN)/python -m benchmarks.$$w || exit 1; done

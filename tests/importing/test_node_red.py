@@ -105,6 +105,7 @@ def test_every_node_of_every_example_is_in_its_report():
 
 
 @with_examples
+@pytest.mark.slow
 def test_each_start_that_comes_along_whole_gives_what_node_red_gave(address):
     every = list(cases.example_cases(address))
     assert [each.name for each in every] == [name for name in RECORDED if name not in FLOWS]

@@ -1,5 +1,4 @@
-"""Packages whose libraries dial by themselves, for a tenant with a `connect` rule. Kafka and RabbitMQ with
-`THAIYYAL_SOAK=1`."""
+"""Tests that triggers and steps reach their servers from inside the sandbox."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from tests.features.connections.rig import key_file
 from tests.node_process import node
 from tests.packages.folders import wheels_of
 from tests.packages.servers import kafka, mqtt, rabbitmq
-from tests.packages.test_kills import SOAK, Source, queue, schedule, table, topic, wait_for
+from tests.packages.test_kills import Source, queue, schedule, table, topic, wait_for
 from tests.postgres import POSTGRES
 from tests.waiting import eventually
 from tests.walls import needs_walls
@@ -46,7 +45,7 @@ def served(tmp_path_factory):
         yield running
 
 
-@pytest.mark.parametrize("name", SOURCES if SOAK else ("postgres", "mqtt"))
+@pytest.mark.parametrize("name", SOURCES)
 def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(served, tmp_path, name):
     running, missing, step, data = SOURCES[name]
     if missing:
@@ -78,7 +77,6 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
         client.schedules.pause(name)
 
 
-@pytest.mark.skipif(not SOAK, reason="with THAIYYAL_SOAK=1")
 def test_jq_has_its_own_process_there_too(served, tmp_path):
     put_rules(served, 'permit (principal, action == Action::"connect", resource == Host::"127.0.0.1:1");')
     with served.client() as client:

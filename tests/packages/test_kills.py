@@ -1,6 +1,6 @@
 """kill -9 of the node that holds a trigger, of the leader and of the server: one execution for each message.
 
-Each is killed once during 900 messages; with `THAIYYAL_SOAK=1` ten times during 20,000. Messages come in as many
+Each is killed once during 900 messages; with `THAIYYAL_ENDURANCE=1` ten times during 20,000. Messages come in as many
 bursts as there are kills, and a kill falls into its burst. What counts is the results of the executions.
 """
 
@@ -27,10 +27,10 @@ from tests.postgres import POSTGRES, postgres
 from tests.waiting import eventually
 from thaiyyal import Client, SyncClient
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-MESSAGES, ROUNDS = (20_000, 10) if SOAK else (900, 1)
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+MESSAGES, ROUNDS = (20_000, 10) if ENDURANCE else (900, 1)
 FIRST = 2**60  # no float64 tells the numbers behind it apart
-pytestmark = pytest.mark.timeout(1800 if SOAK else 400)
+pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 400)
 
 
 class Source(NamedTuple):
@@ -87,7 +87,7 @@ def table() -> Iterator[Source]:
 SOURCES = {
     "kafka": (topic, kafka.MISSING),
     "rabbitmq-classic": (partial(queue, "classic"), rabbitmq.MISSING),  # it forgets acknowledgements
-    **({"rabbitmq-quorum": (partial(queue, "quorum"), rabbitmq.MISSING)} if SOAK else {}),
+    **({"rabbitmq-quorum": (partial(queue, "quorum"), rabbitmq.MISSING)} if ENDURANCE else {}),
     "postgres": (table, "" if POSTGRES else "no PostgreSQL: apt-get install postgresql"),
 }
 

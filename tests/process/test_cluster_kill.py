@@ -2,7 +2,7 @@
 result, and its effects outside were never repeated behind anybody's back.
 
 The ledger (tests/ledger.py) is the outside: it counts what was really sent. CI has some hundreds of executions under
-way in each test; `THAIYYAL_SOAK=1` 10,000.
+way in each test; `THAIYYAL_ENDURANCE=1` 10,000.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from tests.ledger import Attempt, Behaviour, Ledger, ledger
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-EXECUTIONS = 10_000 if SOAK else 240
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+EXECUTIONS = 10_000 if ENDURANCE else 240
 ATTEMPTS_MAX = 8
 ANSWER_WITHIN_S = 8.0  # on a busy machine; benchmarks/failover.py measures it
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
 VOTERS, WORKERS = ("v0", "v1", "v2"), ("w0", "w1", "w2")
-pytestmark = pytest.mark.timeout(1800 if SOAK else 300)
+pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 300)
 numbers = itertools.count(0, 100_000)  # of executions: each test has its own
 
 
@@ -97,7 +97,7 @@ class Round:
             ),
             executions=EXECUTIONS,
             first=self.first,
-            batch=100 if SOAK else 10,
+            batch=100 if ENDURANCE else 10,
             pause_s=0.5,
         )
 
@@ -108,7 +108,7 @@ class Round:
 
     def check(self, *, lost_max: int) -> None:
         """All have ended, once; at most `lost_max` in doubt about the effect that may not be repeated."""
-        views = self.views = self.load.finish(1200 if SOAK else 120)
+        views = self.views = self.load.finish(1200 if ENDURANCE else 120)
         assert sorted(views) == list(range(self.first, self.first + EXECUTIONS))
         statuses = Counter(view.status for view in views.values())
         once = self.sink.effects(f"once-{self.first}")

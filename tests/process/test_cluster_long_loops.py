@@ -1,7 +1,7 @@
 """A long loop with two writes for each item: a node is killed in the middle of it, and it is retried until it is
 through. The service outside has done each write once.
 
-CI has some hundreds of items; `THAIYYAL_SOAK=1` 100,000, which is more than the history holds.
+CI has some hundreds of items; `THAIYYAL_ENDURANCE=1` 100,000, which is more than the history holds.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Ledger, ledger
 from tests.waiting import eventually
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-ITEMS = 100_000 if SOAK else 400
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+ITEMS = 100_000 if ENDURANCE else 400
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost")
-pytestmark = pytest.mark.timeout(3000 if SOAK else 180)
+pytestmark = pytest.mark.timeout(3000 if ENDURANCE else 180)
 
 
 @pytest.fixture

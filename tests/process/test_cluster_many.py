@@ -1,5 +1,5 @@
 """Many workers on one machine, started one after the other: all are known everywhere soon after the last has come, none
-is taken for dead while it lives, all get work, and standing by costs little. CI has 10; `THAIYYAL_SOAK=1` 100."""
+is taken for dead while it lives, all get work, and standing by costs little. CI has 10; `THAIYYAL_ENDURANCE=1` 100."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.waiting import eventually
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-WORKERS = int(os.environ.get("THAIYYAL_WORKERS", "100" if SOAK else "10"))
-QUIET_S = 120.0 if SOAK else 15.0
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+WORKERS = int(os.environ.get("THAIYYAL_WORKERS", "100" if ENDURANCE else "10"))
+QUIET_S = 120.0 if ENDURANCE else 15.0
 CONVERGED_WITHIN_S = 5.0
 OPTIONS = ("--slots", "1", "--load", "tests.process.cluster_steps")
 VOTERS = 3
-pytestmark = pytest.mark.timeout(900 if SOAK else 240)
+pytestmark = pytest.mark.timeout(900 if ENDURANCE else 240)
 
 
 @pytest.fixture(scope="module")

@@ -1,5 +1,5 @@
 """Many executions that wait at once on three nodes, for time and for signals, through the loss of the leader: all wake,
-none early, none twice. CI has 1,000; `THAIYYAL_SOAK=1` 10,000."""
+none early, none twice. CI has 1,000; `THAIYYAL_ENDURANCE=1` 10,000."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Event, Execution, Start
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-WAITING = 10_000 if SOAK else 1_000
-NAP_S = 60 if SOAK else 15
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+WAITING = 10_000 if ENDURANCE else 1_000
+NAP_S = 60 if ENDURANCE else 15
 WAKE_WITHIN_S = 20.0  # of when it is due: the whole crowd at once, on a machine with other work
-pytestmark = pytest.mark.timeout(900 if SOAK else 240)
+pytestmark = pytest.mark.timeout(900 if ENDURANCE else 240)
 
 NAP = {
     "language": 2,

@@ -13,9 +13,9 @@ from tests.held import below_a_keeper, on_a_node, virtual_machine
 from tests.held.on_a_node import FULL, MIB, SMALL
 from tests.node_process import NodeProcess, node, run_cli
 
-in_the_soak = pytest.mark.skipif(
-    os.environ.get("THAIYYAL_SOAK") != "1",
-    reason="LEFT OUT: four steps of 3 GiB on a node of 8 (THAIYYAL_SOAK=1)",
+endurance_only = pytest.mark.skipif(
+    os.environ.get("THAIYYAL_ENDURANCE") != "1",
+    reason="LEFT OUT: four steps of 3 GiB on a node of 8 (THAIYYAL_ENDURANCE=1)",
 )
 needs_a_machine = pytest.mark.skipif(
     bool(virtual_machine.why_not()), reason=f"no virtual machine: {virtual_machine.why_not()}"
@@ -77,7 +77,7 @@ def test_where_it_was_given_a_control_group_the_kernel_holds_the_limits(tmp_path
     assert said.count("passed: ") == len(below_a_keeper.ANYWHERE) + len(below_a_keeper.WITH_A_KERNEL)
 
 
-@in_the_soak
+@endurance_only
 def test_four_steps_of_three_gib_run_on_a_node_of_eight(tmp_path):
     with node(tmp_path / "node", *on_a_node.options(FULL)) as served:
         on_a_node.four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
@@ -85,7 +85,7 @@ def test_four_steps_of_three_gib_run_on_a_node_of_eight(tmp_path):
         )
 
 
-@in_the_soak
+@endurance_only
 @needs_a_machine
 @pytest.mark.timeout(1800)
 def test_four_steps_of_three_gib_run_in_a_machine_of_eight_whose_kernel_holds_them(tmp_path):

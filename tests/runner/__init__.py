@@ -1,1 +1,1 @@
-"""The test runner behind `make test`, `make soak` and `.ci/run`. Read `tiers.py` and `shards.py` first."""
+"""The test runner behind `make test`, `make soak` and `.ci/run`. Read `tests/suites.toml` first."""

@@ -100,6 +100,7 @@ def address_of(services: Services) -> str:
     return f"http://127.0.0.1:{services.server_address[1]}/files"
 
 
+@pytest.mark.slow
 def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_send_nothing(services):
     sent, seen = len(services.calls), Counter()
     for seed in range(2000 if IS_SOAK else 500):

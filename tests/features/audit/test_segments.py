@@ -104,6 +104,7 @@ async def test_a_segment_ends_with_its_hour_or_its_count_and_every_voter_makes_t
         assert await all_texts(rig) == texts
 
 
+@pytest.mark.slow
 async def test_a_search_finds_what_a_look_at_every_record_finds(tmp_path, identity, monkeypatch, authorities):
     monkeypatch.setattr(index, "NAMES_MAX", 3)
     monkeypatch.setattr(searching, "_ROWS", 700)

@@ -142,6 +142,7 @@ async def played(http, sink, seed, versions, *, first=1, moments=()):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.slow
 async def test_where_versions_agree_writes_and_results_are_those_of_a_run_that_stayed(http, sink, seed):
     rng = random.Random(seed)
     old = valid(drawn, rng, sink)

@@ -47,7 +47,7 @@ def test_what_users_wrote_becomes_no_markup_and_no_link() -> None:
 async def test_an_archive_may_be_bigger_than_the_plain_format_allows(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    megabytes = 9500 if os.environ.get("THAIYYAL_SOAK") else 3
+    megabytes = 9500 if os.environ.get("THAIYYAL_ENDURANCE") else 3
     if megabytes == 3:
         monkeypatch.setattr(zipfile, "ZIP64_LIMIT", 1 << 20)
     with closing(Archive(tmp_path)) as archive:

@@ -127,6 +127,7 @@ def recorded() -> Iterator[tuple[Any, Any]]:
         *(id_twice, wrong_end, wrong_port, wrong_edge, edges_as_object),
     ],
 )
+@pytest.mark.slow
 async def test_a_workflow_that_is_typed_otherwise_is_tried_as_it_is_run(change: Callable[..., None]) -> None:
     rng, flows, count = random.Random(change.__name__), list(recorded()), 0
     async with level2() as engine:

@@ -89,6 +89,7 @@ def test_members_of_the_release_before_keep_a_cluster_from_taking_it() -> None:
     assert max(need.level for need in language_compiler()(definition).needs) == TEMPLATES_LEVEL
 
 
+@pytest.mark.slow
 def test_the_guide_works_as_it_stands(bench: Bench, tmp_path: Path) -> None:
     guide = (ROOT / "docs" / "how-to" / "test-a-workflow.md").read_text()
     for name, text in re.findall(r'```\w+ title="(.*?)"\n(.*?)```', guide, re.DOTALL):

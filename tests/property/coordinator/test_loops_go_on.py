@@ -239,6 +239,7 @@ def test_nothing_is_sent_again_and_what_may_have_been_is_under_its_key(plan, scr
 
 @given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.integers(1, 60))
 @settings(max_examples=EXAMPLES, deadline=None)
+@pytest.mark.slow
 def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(plan, script, acts_before) -> None:
     """Items that were begun under the rules of before may run anew, as they did."""
     sink = Sink(plan, script, acts_before=acts_before)
@@ -250,6 +251,7 @@ def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(plan, script
 
 @given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400))
 @settings(max_examples=EXAMPLES, deadline=None)
+@pytest.mark.slow
 def test_what_is_too_much_to_be_kept_is_sent_again_under_its_key(plan, script) -> None:
     assume(len(plan.bodies) == 1)
     sink = Sink(plan, script, kept_bytes=ITEMS)

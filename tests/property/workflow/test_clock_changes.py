@@ -1,7 +1,7 @@
 """Dates over every clock change from 2020 to 2030, of all zones, against `zoneinfo`.
 
-CI takes one zone of those that share their rules, and the days around each change; `THAIYYAL_SOAK=1` every name, every
-hour and more distances.
+A normal run takes one zone for each set of rules, and the days around each change. `THAIYYAL_ENDURANCE=1` takes every
+zone, every hour and more distances.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ import pytest
 
 from workflow.level2 import dates
 
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-DAYS = (1, -1, 7, -30, 365) if SOAK else (1, -1)
-HOURS = range(-26, 27) if SOAK else (-48, -24, -23, -2, -1, 0, 1, 25)
+ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
+DAYS = (1, -1, 7, -30, 365) if ENDURANCE else (1, -1)
+HOURS = range(-26, 27) if ENDURANCE else (-48, -24, -23, -2, -1, 0, 1, 25)
 CHANGES_LEAST = 1500
 """There are so many, and the test would pass without any."""
 
@@ -29,7 +29,7 @@ def names() -> Iterator[str]:
     package = files("tzdata")
     for name in (package / "zones").read_text().split():
         rules = package.joinpath("zoneinfo", *name.split("/")).read_bytes()
-        if SOAK or rules not in seen:
+        if ENDURANCE or rules not in seen:
             seen.add(rules)
             yield name
 
@@ -57,7 +57,7 @@ def zones_of_the_package() -> Iterator[None]:
     zoneinfo.ZoneInfo.clear_cache()
 
 
-@pytest.mark.timeout(3600 if SOAK else 300)
+@pytest.mark.timeout(3600 if ENDURANCE else 300)
 def test_a_day_added_is_the_next_day_at_the_same_hour() -> None:
     seen = 0
     for name in names():

@@ -380,6 +380,7 @@ def by_graphql_core(text: str, variables: dict, node):
     )
 
 
+@pytest.mark.slow
 def test_answers_and_nulls_are_those_of_graphql_core() -> None:
     compared = with_errors = 0
     for seed in range(SEEDS):

@@ -208,6 +208,7 @@ LONG = {
 
 
 @pytest.mark.parametrize("shape", LONG)
+@pytest.mark.slow
 def test_a_rule_of_any_depth_can_be_asked_or_is_refused(shape: str) -> None:
     """Cedar itself would overflow the stack, or take a rule that it cannot read again."""
     caller = Caller("jwt:ann", "acme", "admin", "jwt")

@@ -122,6 +122,7 @@ def test_a_manifest_with_too_many_or_too_few_chunks_is_refused() -> None:
 
 
 @given(st.dictionaries(st.text(), values, max_size=40))
+@pytest.mark.slow
 def test_an_object_is_taken_apart_and_put_together(value: dict[str, object]) -> None:
     data = codec.encode(value)
     fields = fields_of(data)

@@ -48,6 +48,7 @@ def test_the_schema_is_a_schema_and_every_reference_in_it_leads_somewhere() -> N
 
 
 @pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.slow
 def test_payloads_of_the_original_that_load_fit_the_schema(family: str) -> None:
     if missing_reason(family):
         pytest.skip(str(missing_reason(family)))

@@ -1,0 +1,23 @@
+"""Runs `jepsen-style/run.py` from a test."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.node_process import ROOT
+
+RUN = [sys.executable, str(ROOT / "jepsen-style" / "run.py")]
+NOT_POSSIBLE = 3
+
+
+def run(directory: Path, *options: str, timeout_s: float = 280) -> subprocess.CompletedProcess[str]:
+    """One run; skips the test where the machine does not allow it, and says why."""
+    command = [*RUN, "--out", str(directory), *options]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=timeout_s, check=False)
+    if done.returncode == NOT_POSSIBLE and "not possible here" in done.stderr:
+        pytest.skip(done.stderr.strip().splitlines()[-1])
+    return done

@@ -1,0 +1,119 @@
+#!/usr/bin/env bash
+# Installs the programs that a shard needs, unless they are present: tests/runner/install.sh kafka postgres
+# Debian packages need root, and everything else goes into build/tools. If a program cannot be installed, this script
+# says so, and the tests that need it are skipped and listed in the summary.
+set -uo pipefail
+cd "$(dirname "$0")/../.." || exit
+tools=$PWD/build/tools
+python=${PYTHON:-.venv/bin/python}
+PATH=$PATH:$tools/bin
+mkdir -p "$tools"
+
+install_program() {
+  case $1 in
+  base) debian make git python3-venv ;; # Debian's Python is built with optimizations.
+  age | bubblewrap | debootstrap | iproute2 | mosquitto | systemd) debian "$1" ;;
+  airflow-examples) once airflow-core airflow_examples ;;
+  chromium) debian chromium-headless-shell ;;
+  cloudevents) once events npm_package cloudevents@10.0.0 ;;
+  console-build) [ -d web/node_modules ] || quiet_npm ci --prefix web ;;
+  dap-client) once dap npm_package @vscode/debugadapter-testsupport@1.68.0 ;;
+  focus-validator) once focus python_packages focus-validator==1.0.0 'multimethod<2' 'pandas<3' ;;
+  graphql-clients) graphql_clients ;;
+  kafka) once kafka kafka_jars ;;
+  libreoffice) debian libreoffice-calc-nogui ;;
+  llama) conda llama-server 'llama.cpp=*=cpu*' && once gguf python_packages gguf==0.19.0 ;;
+  mail) conda mailpit mailpit && unpack usr/sbin/dovecot dovecot-core dovecot-imapd libwrap0 libnss-wrapper libpython3.11-testsuite ;;
+  mariadb) debian mariadb-server-core mariadb-client-core ;;
+  nginx) debian nginx-light ;;
+  node-red-examples) once node-red-examples node_red_examples ;;
+  oidc-provider) once oauth npm_package oidc-provider@9.16.1 ;;
+  pm4py) once pm4py python_packages pm4py==2.7.23.11 polars==2.2.0 && once logs npm_package pm4js@0.0.28 ;;
+  postgraphile) once graphql npm_package postgraphile@4.14.1 ;;
+  postgres) debian postgresql ;;
+  promtool) debian prometheus ;;
+  qemu) debian qemu-system-x86 linux-image-cloud-amd64 busybox-static ;;
+  rabbitmq) debian rabbitmq-server ;;
+  redis) debian redis-server ;;
+  rsyslog) debian rsyslog rsyslog-gnutls ;;
+  s3) conda weed seaweedfs ;;
+  ssh-keygen) debian openssh-client ;;
+  sshd) debian openssh-client && unpack usr/sbin/sshd openssh-server libwrap0 libnss-wrapper ;;
+  trestle) once trestle python_packages compliance-trestle==5.2.0 ;;
+  valkey) conda valkey-server valkey-server ;;
+  vault) conda vault vault ;;
+  *) echo "There is no recipe for $1. Add one to $0." >&2 && exit 2 ;;
+  esac
+}
+
+debian() {
+  local package missing=()
+  for package; do
+    [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+  done
+  [ "${#missing[@]}" -gt 0 ] || return 0
+  [ "$(id -u)" -eq 0 ] || { echo "Run this as root first: apt-get install ${missing[*]}" && return 1; }
+  echo "Installing ${missing[*]}"
+  # RUNLEVEL prevents services from starting, and INITRD skips a boot image that the tests do not use.
+  DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 INITRD=No apt_get install -y --no-install-recommends "${missing[@]}"
+}
+
+apt_get() {
+  apt-get -qq "$@" >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq "$@" >/dev/null; }
+}
+
+# unpack FILE PACKAGE... unpacks Debian packages whose installation would add users and services.
+unpack() (
+  [ ! -e "$tools/debian/$1" ] || exit 0
+  mkdir -p "$tools/debian" && cd "$tools/debian" && apt_get download "${@:2}" || exit
+  for file in *.deb; do dpkg -x "$file" . && rm "$file" || exit; done
+)
+
+# conda PROGRAM PACKAGE installs the package from conda-forge, unless the program is on the PATH.
+conda() {
+  command -v "$1" >/dev/null && return
+  echo "Installing $2"
+  mkdir -p "$tools/conda-meta" && touch "$tools/conda-meta/history" # `create` would refuse a folder that has files.
+  micromamba install -y -q -p "$tools" -c conda-forge "$2" >/dev/null
+}
+
+# once NAME COMMAND... runs the command to fill $folder, which is build/tools/NAME, unless it has succeeded before.
+once() {
+  local folder=$tools/$1
+  [ ! -e "$folder/ready" ] || return 0
+  echo "Installing build/tools/$1"
+  mkdir -p "$folder" && "${@:2}" && touch "$folder/ready" && return
+  rm -rf "$folder"
+  return 1
+}
+
+# Each Python tool gets its own environment, because its pins or its licence (PM4Py: AGPL) do not fit ours.
+python_packages() {
+  python3 -m venv --without-pip "$folder" && "$python" -m uv pip install -q --python "$folder/bin/python" "$@"
+}
+
+quiet_npm() { npm --silent --no-audit --no-fund --ignore-scripts "$@"; }
+
+npm_package() { quiet_npm install --prefix "$folder" "$1"; }
+
+graphql_clients() {
+  local source=tests/process/graphql_clients folder=$tools/graphql-clients
+  cmp -s {"$source","$folder"}/package-lock.json && [ -d "$folder/node_modules/graphql-ws" ] && return
+  mkdir -p "$folder" && cp "$source"/package{,-lock}.json "$folder" && quiet_npm ci --prefix "$folder"
+}
+
+kafka_jars() {
+  MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1" mvn -q -B -f tests/packages/servers/kafka.pom.xml \
+    dependency:copy-dependencies -DoutputDirectory="$folder"
+}
+
+airflow_examples() {
+  "$python" -m pip download -q --no-deps --only-binary :all: -d "$folder" apache-airflow-core==3.3.2 &&
+    python3 -m zipfile -e "$folder"/apache_airflow_core-*.whl "$folder"
+}
+
+node_red_examples() (cd "$folder" && tar -xzf "$(npm pack --silent @node-red/nodes@4.1.18)" package/examples)
+
+for program; do
+  install_program "$program" || echo "Could not install $program. The tests that need it will be skipped."
+done

@@ -1,0 +1,81 @@
+"""Reads `tests/suites.toml`, and assigns each test file to its tier or shard."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+_SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\bsome\b|seeds\.some\(")
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A group of tests that run together. The comment at the top of `tests/suites.toml` explains the fields."""
+
+    name: str
+    kind: str
+    about: str
+    files: Sequence[str] = ()
+    extends: Sequence[str] = ()
+    repeats: Sequence[str] = ()
+    commands: Sequence[str] = ()
+    needs: Sequence[str] = ()
+    watches: Sequence[str] = ()
+    workers: int = 2
+    distribution: str = "loadfile"
+    coverage_of: Sequence[str] = ()
+    cpu_budget_s: float = 0
+    seconds: float = 0
+    selection: Sequence[str] = ()
+    """The files and test ids that the patterns above select, as arguments for pytest."""
+
+
+def load(root: Path = ROOT) -> dict[str, Suite]:
+    """Return all suites by name. A file goes to the first shard that names it, or else to the first such tier."""
+    declared = [
+        Suite(name, kind, **fields)
+        for kind, table in tomllib.loads((root / "tests/suites.toml").read_text()).items()
+        for name, fields in table.items()
+    ]
+    selected = {suite.name: [f"tests/{test}" for test in suite.repeats] for suite in declared}
+    if len(selected) < len(declared):
+        raise ValueError("Two suites in tests/suites.toml have the same name. Rename one of them.")
+    shards_first = sorted(declared, key=lambda suite: suite.kind == "tier")
+    for file in all_test_files(root):
+        path = file.removeprefix("tests/")
+        owner = next((suite for suite in shards_first if matches(path, suite.files)), None)
+        if owner is None:
+            raise ValueError(f"No suite runs {file}. Add it to `files` of a suite in tests/suites.toml.")
+        selected[owner.name].append(file)
+        is_repeated = any(suite.kind == "shard" and path in suite.repeats for suite in declared)
+        if owner.kind == "tier" and not is_repeated and _SOAK_SWITCH.search((root / file).read_text()):
+            shard = next((suite for suite in declared if matches(path, suite.extends)), None)
+            if shard is None:
+                raise ValueError(
+                    f"No shard runs the slow tests of {file}. Add it to `extends` in tests/suites.toml."
+                )
+            selected[shard.name].append(file)
+    for suite in declared:
+        selected[suite.name] += [test for tier in suite.coverage_of for test in selected[tier]]
+    return {suite.name: replace(suite, selection=in_folder_order(selected[suite.name])) for suite in declared}
+
+
+def all_test_files(root: Path = ROOT) -> list[str]:
+    """Return the path of every test file, relative to the checkout."""
+    return sorted(str(path.relative_to(root)) for path in root.glob("tests/**/test_*.py"))
+
+
+def in_folder_order(tests: Iterable[str]) -> list[str]:
+    """Sort test ids by folder and file, so that pytest collects each folder once."""
+    return sorted(tests, key=lambda test: test.partition("::")[0].rpartition("/"))
+
+
+def matches(path: str, patterns: Iterable[str]) -> bool:
+    """Return whether the path matches one of the shell patterns, in which `*` also matches `/`."""
+    return any(fnmatchcase(path, pattern) for pattern in patterns)
