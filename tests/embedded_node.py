@@ -49,6 +49,7 @@ from node.api.server import ApiServer
 from node.coordinator.leader import remote
 from node.event_loop import EventLoop
 from node.features import schema
+from node.features.analytics import answering
 from node.process.assembly import Assembly
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
@@ -56,7 +57,7 @@ from node.telemetry.logs import JsonFormatter
 from node.worker import agent
 from tests import login as login  # Importing this module makes urlopen send the node's local credential.
 from tests.transcripts import note_command
-from tests.waiting import DEADLINE_S, WAIT_FOR_ANALYTICS, eventually, until
+from tests.waiting import ANALYTICS_WAIT_S, DEADLINE_S, eventually, until
 from thaiyyal.client import Client, RetrySettings, SyncClient
 
 _DAY_S: Final = 86_400.0
@@ -163,6 +164,7 @@ class EmbeddedNode(Endpoint):
         """Start the node and wait until it is ready. After `stop`, it starts again with the same data and URL."""
         self._log = io.StringIO()
         self._resumed = threading.Event()
+        answering.CATCH_UP_S = ANALYTICS_WAIT_S
         with ExitStack() as cleanup:
             cleanup.enter_context(_environment(self.env))
             settings = self._settings()
@@ -199,7 +201,6 @@ class EmbeddedNode(Endpoint):
     def _settings(self) -> NodeSettings:
         api = self.address.partition("://")[2] or "127.0.0.1:0"
         defaults = ["--data-dir", str(self.data_dir), "--api", api, "--cluster", "127.0.0.1:0"]
-        defaults += WAIT_FOR_ANALYTICS
         with (
             _environment({"THAIYYAL_CONFIG": os.devnull, "THAIYYAL_SLOTS": "1", **self.env}),
             start_settings.make_context("start", [*defaults, *self.options]) as context,

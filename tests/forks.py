@@ -162,9 +162,12 @@ def _import_all() -> None:
     from node import features
     from node.build import build
     from node.cluster.questions import answer_of, by_method
+    from node.features.analytics import answering
     from node.values.fields import mapper_of
+    from tests.waiting import ANALYTICS_WAIT_S
     from workflow.level2 import formats
 
+    answering.CATCH_UP_S = ANALYTICS_WAIT_S
     for command in ("start", "status", "run", "list"):
         load(command)
     for name in _PRELOADED:

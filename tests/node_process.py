@@ -18,7 +18,7 @@ from benchmarks.nodes_from import program_and_folder
 from tests import forks
 from tests import login as login  # urlopen is logged in from here on
 from tests.runner import cpu_time
-from tests.waiting import WAIT_FOR_ANALYTICS, wait_for_process
+from tests.waiting import wait_for_process
 from thaiyyal.client import RetrySettings, SyncClient
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -46,8 +46,6 @@ class NodeProcess:
         command = [*self.program, "start", "--data-dir", str(self.data_dir), "--api", api]
         if "--cluster" not in self.options:
             command += ["--cluster", "127.0.0.1:0"]
-        if self.cwd == ROOT:  # Earlier releases run in another folder, and do not have this limit.
-            command += WAIT_FOR_ANALYTICS
         command += ["--log-format", "json", *self.options]
         with self.log_path.open("ab") as log:
             self._log_from = log.tell()

@@ -17,8 +17,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 DEADLINE_S: Final = 120.0
-WAIT_FOR_ANALYTICS: Final = ("--limit", "analytics_wait_s=25")
-"""Node options that make queries wait for complete tables. Under load, the ingester needs more than the usual 3 s."""
+ANALYTICS_WAIT_S: Final = 25.0
+"""Queries on test nodes wait this long for complete tables. Under load, the ingester needs more than the usual 3 s."""
 
 
 def eventually(

@@ -98,8 +98,6 @@ class Settings:
     """The tables of analytics have executions for so long: a year, and the same month of the year before."""
     analytics_bytes_max: int = 10 * 10**9
     """For their files on this node; above it the oldest days go."""
-    analytics_wait_s: float = 3.0
-    """A query waits this long for executions that have just ended, and then responds without them. At most 30 s."""
     audit_keep_s: float = 365 * 86_400.0
     """Records of the audit log are kept for so long: what most rules for audits ask for."""
     audit_keep_max: int = 0
@@ -223,16 +221,11 @@ FLOW_LIMITS: Final = (
     "recordings_keep_s",
     "analytics_keep_s",
     "analytics_bytes_max",
-    "analytics_wait_s",
     "audit_keep_s",
     "audit_keep_max",
     "audit_segment_max",
 )
 """What an operator sets with `start --limit`: how much is let in, what goes first, what is kept."""
-_UPPER_LIMITS: Final = {
-    "audit_segment_max": RECORDS_MAX,
-    "analytics_wait_s": 30,  # A node that forwards a query allows this long for it to start.
-}
 _OF_LETTERS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "count_max"}
 
 
@@ -254,8 +247,8 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             raise ValueError(
                 f"{name} must be a {'whole ' if whole else ''}number of at least {least}, not {text!r}"
             )
-        if value > _UPPER_LIMITS.get(name, value):
-            raise ValueError(f"{name} is {_UPPER_LIMITS[name]} at most, not {text}")
+        if name == "audit_segment_max" and value > RECORDS_MAX:
+            raise ValueError(f"{name} is {RECORDS_MAX} at most, not {text}")
         if name in _OF_LETTERS:
             letters[_OF_LETTERS[name]] = value
         else:

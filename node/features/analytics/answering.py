@@ -29,6 +29,8 @@ from node.inquiry import Freshness, Gap, Inquiry, Whose
 
 PLACE: Final = "analytics.place"
 STANDING: Final = "analytics.standing"
+CATCH_UP_S: Final = 3.0
+"""A query waits this long for executions that have just ended, and then responds without them."""
 REPAIR_WAIT_S: Final = 3.0
 """A query that has found a damaged file waits this long for the repair."""
 CATCH_UP_EXECUTIONS_MAX: Final = 5000
@@ -181,12 +183,11 @@ class Answering:
         """See `_applied_until`."""
         coordinator, stores = self._coordinator, self._coordinator.stores
         applied_until = await self._applied_until()
-        wait_s = coordinator.settings.analytics_wait_s
         with contextlib.suppress(TimeoutError, Unavailable):
-            async with asyncio.timeout(wait_s):
+            async with asyncio.timeout(CATCH_UP_S):
                 if stores.unwritten + stores.untaken.executions <= CATCH_UP_EXECUTIONS_MAX:
                     if stores.unwritten:
-                        await coordinator.replica.wait_durable(wait_s + 1)
+                        await coordinator.replica.wait_durable(CATCH_UP_S + 1)
                     await self._upkeep.catch_up()
                 await self._copying.wait_looked()
         return applied_until

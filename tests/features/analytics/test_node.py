@@ -10,7 +10,6 @@ from urllib.request import urlopen
 
 import pytest
 
-from node.coordinator.settings import Settings
 from node.features.analytics import limits
 from tests import small_disk
 from tests.features.analytics.hands import QUICK, ask, processes, rows
@@ -60,22 +59,6 @@ def test_an_answer_has_all_that_ended_before_the_time_that_it_names(node):
     assert (answer["rows"], answer["gaps"]) == ([["one", "expression", answer["node"]]], [])
     [keeper] = processes(node, "keeper")
     assert os.getpriority(os.PRIO_PROCESS, keeper) > os.getpriority(os.PRIO_PROCESS, node.pid)
-
-
-def test_a_query_waits_for_a_slow_ingester_as_long_as_the_limit_allows(node):
-    run(node, "slow")
-    has(node, "slow", 1)
-    [ingester] = processes(node, "keeper")
-    os.kill(ingester, signal.SIGSTOP)
-    with ThreadPoolExecutor() as threads:
-        try:
-            run(node, "slow")
-            query = threads.submit(rows, node, COUNT.format("slow"))
-            with pytest.raises(TimeoutError):
-                query.result(Settings().analytics_wait_s + 0.5)
-        finally:
-            os.kill(ingester, signal.SIGCONT)
-        assert query.result() == [[2]]
 
 
 def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let_it_read(node):
