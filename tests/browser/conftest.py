@@ -1,6 +1,6 @@
 """One cluster with a scene, a proxy before it, and a Chromium, for all tests of the console. All are real.
 
-Without a browser these tests are left out, with the reason; `.ci/run` installs Debian's.
+Without a browser these tests are left out, with the reason; `make soak` installs Debian's.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from workflow.importing.report import Imported
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/importing/airflow"
 EXAMPLES = ROOT / "build/tools/airflow-core/airflow/example_dags"
-"""Where .ci/run unpacks them."""
+"""Where `make soak` unpacks them."""
 AIRFLOW = ROOT / "build/tools/airflow"
 PINS = ("apache-airflow-core==3.3.2", "apache-airflow-providers-standard==1.22.1", "kubernetes==33.1.0")
 """Two examples make their DAG only where the last is installed."""

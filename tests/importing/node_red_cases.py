@@ -53,7 +53,7 @@ class Case:
 def examples() -> dict[str, str]:
     """Their texts. Raises FileNotFoundError."""
     if not EXAMPLES.is_dir():
-        raise FileNotFoundError(f"{EXAMPLES} is missing: .ci/run unpacks @node-red/nodes {VERSION} there")
+        raise FileNotFoundError(f"{EXAMPLES} is missing: `make soak` unpacks @node-red/nodes {VERSION} there")
     paths = sorted(EXAMPLES.rglob("*.json"))
     return {
         str(path.relative_to(EXAMPLES).with_suffix("")): path.read_text(encoding="utf-8") for path in paths

@@ -30,7 +30,7 @@ from workflow.importing.reading import read
 from workflow.importing.report import Construct, Imported, NotImportable
 
 needs_examples = pytest.mark.skipif(
-    not examples(), reason="the examples of Airflow are not unpacked: .ci/run"
+    not examples(), reason="the examples of Airflow are not unpacked: `make soak`"
 )
 HEAD = """
 import os, pendulum

@@ -26,7 +26,7 @@ RECORDED = json.loads(cases.RECORDED.read_text(encoding="utf-8"))
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
 with_examples = pytest.mark.skipif(
-    not cases.EXAMPLES.is_dir(), reason="Node-RED's examples: .ci/run unpacks them"
+    not cases.EXAMPLES.is_dir(), reason="Node-RED's examples: `make soak` unpacks them"
 )
 
 

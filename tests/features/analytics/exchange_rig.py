@@ -20,7 +20,8 @@ from node.features.analytics.store.writing import Written, put_in_place
 REPAIRS = Path(__file__).with_name("repairs.xes")
 OTHERS = Path(__file__).resolve().parents[3] / "build/tools/pm4py/bin/python"
 needs_others = pytest.mark.skipif(
-    not (OTHERS.parents[1] / "ready").exists(), reason="no PM4Py and polars: .ci/run makes build/tools/pm4py"
+    not (OTHERS.parents[1] / "ready").exists(),
+    reason="no PM4Py and polars: `make soak` makes build/tools/pm4py",
 )
 NASTY = '=cmd|<a b="c">&amp;\'\r\n\t\x00\x1b\x85\uffff ü😀,;'
 DAY_US = 86_400 * 10**6

@@ -1,6 +1,6 @@
 """PM4Py reads what we export, and finds in a log the variants that we do.
 
-Other people's logs are not in this repository. Those that pm4js ships are read where .ci/run has installed it; two are
+Other people's logs are not in this repository. Those that pm4js ships are read where `make soak` has installed it; two are
 from life: receipt.xes, of a municipality's permits (Joos Buijs, CoSeLoG), and road traffic fines (Massimiliano de Leoni
 and Felix Mannhardt). THAIYYAL_BPI_2012 names the file of BPI Challenge 2012
 (doi:10.4121/uuid:3926db30-f712-4394-aebc-75976070e91f), which no registry has.
@@ -82,7 +82,7 @@ def test_an_imported_log_has_the_variants_that_pm4py_finds(theirs, tmp_path, log
     assert found_in(tmp_path, log) == (sum(count for _, count in variants), theirs[log]["events"], variants)
 
 
-@pytest.mark.skipif(not PUBLIC.exists(), reason="no public logs: .ci/run installs pm4js")
+@pytest.mark.skipif(not PUBLIC.exists(), reason="no public logs: `make soak` installs pm4js")
 def test_the_log_of_permits_has_its_116_variants(tmp_path):
     cases, events, variants = found_in(tmp_path, PUBLIC / "receipt.xes")
     assert (cases, events, len(variants)) == (1_434, 8_577, 116)

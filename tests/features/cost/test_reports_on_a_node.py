@@ -222,7 +222,7 @@ def test_the_export_adds_up_to_the_report_and_its_names_stay_text(served):
 
 
 @pytest.mark.skipif(
-    not (VALIDATOR / "ready").exists(), reason="no focus-validator: .ci/run makes build/tools/focus"
+    not (VALIDATOR / "ready").exists(), reason="no focus-validator: `make soak` makes build/tools/focus"
 )
 @pytest.mark.slow
 def test_the_validator_of_focus_accepts_the_export_and_not_a_broken_one(served, tmp_path):

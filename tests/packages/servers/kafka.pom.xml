@@ -1,4 +1,4 @@
-<!-- Kafka's broker for the tests; .ci/run copies these jars, and those that they need, to build/tools/kafka. -->
+<!-- Kafka's broker for the tests; `make soak` copies these jars, and those that they need, to build/tools/kafka. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>thaiyyal.tests</groupId>

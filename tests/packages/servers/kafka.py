@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 from tests.packages.servers.broker import Broker
 
 JARS = Path(__file__).resolve().parents[3] / "build/tools/kafka"
-MISSING = "" if shutil.which("java") and JARS.is_dir() else "no Kafka: .ci/run fetches it with Maven"
+MISSING = "" if shutil.which("java") and JARS.is_dir() else "no Kafka: `make soak` fetches it with Maven"
 
 _JAVA = "java -Xmx512m -Xmn128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData -Xverify:none"
 _LOG = "-Dorg.slf4j.simpleLogger"

@@ -102,7 +102,7 @@ class Servers:
 
     def __getitem__(self, kind: str) -> Any:
         if not KINDS[kind].is_installed:
-            pytest.skip(f"no server for connections of the type {kind}: .ci/run installs it")
+            pytest.skip(f"no server for connections of the type {kind}: `make soak` installs it")
         self.start([kind])
         return self._started[kind].result()
 
