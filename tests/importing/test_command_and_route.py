@@ -11,6 +11,7 @@ from cli.exits import Stop
 from cli.package_index import Index
 from cli.package_wheels import Gathering
 from tests.embedded_node import embedded_node, run_cli
+from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 
 HEAD = "document: {dsl: 1.0.0, name: Night Job}\n"
@@ -34,7 +35,7 @@ def importing(folder, text, *options, name="flow.yaml"):
 )
 def test_the_commands_of_the_report_lead_to_a_workflow_with_its_schedule(tmp_path, served, schedule):
     done = importing(tmp_path, WHOLE.replace("{cron: 0 2 * * *}", schedule))
-    assert (done.returncode, "1 the same, 1 different, 0 not carried over" in done.stdout) == (0, True)
+    assert (done.returncode, done.stdout) == (0, transcribed("1", "0"))
     commands = [shlex.split(line)[1:] for line in done.stdout.partition("Next\n")[2].splitlines()]
     assert [words[0] for words in commands] == ["workflows", "schedules"]
     for words in commands:
@@ -47,13 +48,13 @@ def test_the_package_that_the_report_names_comes_with_the_program(tmp_path):
     assert words[1:] == ["packages", "add", "thaiyyal-jq"]
     index = Index(tmp_path, is_off=True)
     assert Gathering(words[-1], index, folders=(), lock=None).name == words[-1]
-    with pytest.raises(Stop, match="not taken from a public index"):
+    with pytest.raises(Stop, check=transcribed()):
         Gathering("thaiyyal-other", index, folders=(), lock=None)
 
 
 def test_what_is_not_carried_over_is_written_and_told_with_status_1(tmp_path):
     done = importing(tmp_path, PART)
-    assert (done.returncode, "Not carried over" in done.stdout, "\x1b" in done.stdout) == (1, True, False)
+    assert (done.returncode, done.stdout, "\x1b" in done.stdout) == (1, transcribed(), False)
     report = json.loads(importing(tmp_path, PART, "--json").stdout)
     assert (report["whole"], report["written"]) == (False, [str(tmp_path / "out" / "night-job.json")])
 

@@ -12,6 +12,7 @@ from cli.audit_stream_health import findings
 from node.identity.master_keys import new_key_text
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.audit_streams.receivers import free_port, web
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
@@ -103,19 +104,19 @@ def test_a_tenant_has_streams_of_its_own_records_which_only_it_and_the_operator_
 @pytest.mark.parametrize(
     ("name", "more", "said"),
     [
-        ("-x", {}, "name: has 1 to 64"),
-        ("x", {"to": "udp://127.0.0.1"}, "to: begins with one of syslog+tls://"),
-        ("x", {"header_secret": "DB_PASSWORD"}, "begins with AUDIT_"),
-        ("x", {"header_secret": "AUDIT_NONE"}, "keeps no secret AUDIT_NONE"),
-        ("x", {"header_secret": "AUDIT_X", "header": "Content-Length"}, "sets itself"),
-        ("x", {"header_secret": "AUDIT_X", "to": "syslog+tls://127.0.0.1:1"}, "syslog has no headers"),
-        ("x", {"ca": "words"}, "no certificate in PEM"),
+        ("-x", {}, transcribed("name")),
+        ("x", {"to": "udp://127.0.0.1"}, transcribed("syslog+tls://")),
+        ("x", {"header_secret": "DB_PASSWORD"}, transcribed()),
+        ("x", {"header_secret": "AUDIT_NONE"}, transcribed("AUDIT_NONE")),
+        ("x", {"header_secret": "AUDIT_X", "header": "Content-Length"}, transcribed()),
+        ("x", {"header_secret": "AUDIT_X", "to": "syslog+tls://127.0.0.1:1"}, transcribed()),
+        ("x", {"ca": "words"}, transcribed()),
         (
             "x",
             {"ca": "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"},
-            "no certificate in PEM",
+            transcribed(),
         ),
-        ("x", {"certificate_secret": "AUDIT_X"}, "needs it and its key in PEM"),
+        ("x", {"certificate_secret": "AUDIT_X"}, transcribed()),
     ],
 )
 def test_a_stream_that_could_not_work_is_refused_with_the_reason(served, name, more, said):
@@ -123,4 +124,4 @@ def test_a_stream_that_could_not_work_is_refused_with_the_reason(served, name, m
         client.set_secret("AUDIT_X", "no certificate")
         with pytest.raises(ApiError) as refused:
             client.audit.streams.put(name, **({"to": f"https://127.0.0.1:{free_port()}"} | more))
-        assert (refused.value.code, said in refused.value.detail) == ("invalid_value", True), refused.value
+        assert (refused.value.code, refused.value.detail) == ("invalid_value", said), refused.value

@@ -15,6 +15,7 @@ from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.ledger import Ledger, ledger
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_debug import script
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import ApiError
 from thaiyyal.breakpoints import Breakpoint
@@ -119,10 +120,10 @@ def test_the_commands_set_a_breakpoint_tell_what_it_holds_and_let_that_go_on(sho
 
 def test_an_unknown_step_and_a_wrong_condition_are_refused_with_their_place(shop: Shop) -> None:
     shop.order("refused")
-    assert "did you mean charge?" in shop.cli("breakpoints", "add", "refused", "chrage", status=4).stderr
+    assert shop.cli("breakpoints", "add", "refused", "chrage", status=4).stderr == transcribed("charge")
     said = shop.cli("breakpoints", "add", "refused", "charge", "--when", "1 < node.prise", status=4).stderr
     *_, condition, caret = said.splitlines()
-    assert "did you mean price?" in said
+    assert said == transcribed("price")
     assert condition[caret.index("^") :].endswith("prise")
     assert shop.client.breakpoints.list(workflow_id="refused") == ()
 
@@ -161,7 +162,7 @@ def test_the_dialogue_opens_at_what_is_held_and_lets_each_round_go_as_it_is_told
     status, out, err = script(shop.node, id, "input.total + 1", "skip")
     assert len(re.findall(rf"^charge\[\d\] is held at a breakpoint, {TIMES}$", out, re.M)) == 3, out
     assert re.search(r'would get input = \{"total": 10\}.*> input.total \+ 1\n11\n', out, re.S), out
-    assert (status, "name one, as in `skip charge[0]`" in err) == (1, True), err
+    assert (status, err) == (1, transcribed("skip charge[0]")), err
 
     orders = ("skip charge[0] --value 7", 'continue charge[1] --input {"total": 5}', "continue")
     status, out, err = script(shop.node, id, *orders)
@@ -206,14 +207,12 @@ def test_a_breakpoint_is_no_way_around_an_approval(shop: Shop) -> None:
         points = [operator.breakpoints.add("approved", each) for each in ("boss", "charge")]
         id = shop.held(points[0], total=100)
         assert refusal(operator.skip, id, "boss", {"approved": True}).code == "not_an_approver"
-        assert "something else" in refusal(operator.breakpoints.go_on, id, input={"total": 1}).detail
+        assert refusal(operator.breakpoints.go_on, id, input={"total": 1}).detail == transcribed()
         operator.breakpoints.go_on(id)
         approver = Person(shop.node, Authorization=f"Bearer {token.text}")
         approver.post(f"/v1/executions/{id}/signals/approval:boss", payload={"approved": True})
         shop.wait_held(points[1], id)
-        assert (
-            "step boss was decided" in refusal(operator.breakpoints.go_on, id, input={"total": 9000}).detail
-        )
+        assert refusal(operator.breakpoints.go_on, id, input={"total": 9000}).detail == transcribed("boss")
         operator.breakpoints.go_on(id)
     assert shop.sent("approved", id) == [{"total": 100}]
 
@@ -229,7 +228,7 @@ def test_a_held_sub_workflow_is_not_skipped_where_an_approval_lies_in_what_it_wo
     points = [shop.client.breakpoints.add("top", each) for each in ("between", "plain")]
     id = shop.held(points[0])
     shop.wait_held(points[1], id)
-    assert "may ask for an approval" in refusal(shop.client.skip, id, "between", {"approved": True}).detail
+    assert refusal(shop.client.skip, id, "between", {"approved": True}).detail == transcribed()
     shop.client.skip(id, "plain", 2)
 
 

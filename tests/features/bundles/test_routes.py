@@ -24,6 +24,7 @@ from tests.cluster_process import running_cluster
 from tests.embedded_cluster import embedded_cluster
 from tests.features.bundles.planted import Planted, forms_of
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.transcripts import transcribed
 from tests.unit.bundles.stepping import step_through
 from tests.waiting import eventually
 from thaiyyal import SyncClient
@@ -316,16 +317,16 @@ def test_named_values_are_real_in_the_execution_itself_and_no_others(admin, orde
 @pytest.mark.parametrize(
     ("values", "problem"),
     [
-        ("node.prize", r"422 .*node\.prize matches nothing; did you mean node\.price\?"),
-        ("inputs.total,inputs.row", r"422 .*did you mean inputs\.rows\?"),
-        ("node.order.rows[3]", r"422 .*up to node\.order\.rows\[2\]"),
-        ("price", r"400 .*names are like node\.price"),
-        (",".join(f"node.a{n}" for n in range(51)), "400 .*names_max"),
+        ("node.prize", transcribed("node.prize", "node.price", "422")),
+        ("inputs.total,inputs.row", transcribed("inputs.rows", "422")),
+        ("node.order.rows[3]", transcribed("node.order.rows", "node.order.rows[2]", "422")),
+        ("price", transcribed("price", "400")),
+        (",".join(f"node.a{n}" for n in range(51)), transcribed("400", "names_max")),
     ],
-    ids=lambda each: each[:20],
+    ids=lambda each: each[:20] if isinstance(each, str) else None,
 )
 def test_a_name_that_matches_nothing_is_refused_with_the_near_ones(admin, order, values, problem):
-    with pytest.raises(Refused, match=problem):
+    with pytest.raises(Refused, check=problem):
         export(admin, order, values=values)
 
 
@@ -361,7 +362,7 @@ def test_another_tenant_finds_nothing_and_a_child_that_a_rule_hides_is_left_out_
     finally:
         admin.send("PUT", "/v1/access/rules", {"text": ""})
     assert (list(bundle.sources), list(bundle.left_out)) == ([order], [child])
-    assert "may not read" in bundle.left_out[child]
+    assert bundle.left_out[child] == transcribed()
 
 
 def test_marked_values_are_masks_for_a_viewer_on_record_for_who_sees_them_and_gone_once_erased(

@@ -18,6 +18,7 @@ import pytest
 
 from tests.cluster_process import Cluster
 from tests.embedded_node import run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.answers import ExecutionFailed
 from thaiyyal.client import SyncClient
@@ -221,7 +222,7 @@ def test_a_tenant_is_told_of_its_own_things_and_of_no_node_by_name(
 ) -> None:
     workflow = after(of("http", "both", url=url, headers=SECRET), of("sub_workflow", workflow_id="child"))
     told = client.validate(workflow, cluster=True)["obstacles"][0]
-    assert f"node {cluster.ids['w0']} (of 2 that may get it)" in told["message"]
+    assert told["message"] == transcribed(cluster.ids["w0"], "2")
     assert "--allow-localhost" in told["advice"]
     token = client.access.create_token("viewer", role="viewer", tenant="other").text
     with SyncClient(cluster.nodes["w1"].address, token=token) as other:
@@ -229,7 +230,7 @@ def test_a_tenant_is_told_of_its_own_things_and_of_no_node_by_name(
         codes = [found["code"] for found in answer["obstacles"]]
         assert codes == ["forbidden", "url_refused", "secret_missing", "workflow_missing"]
         assert not [id for id in cluster.ids.values() if id in json.dumps(answer)]
-        with pytest.raises(ApiError, match="needs"):
+        with pytest.raises(ApiError, check=transcribed()):
             other.start(workflow)
 
 
@@ -242,7 +243,7 @@ def test_a_node_without_the_key_is_an_obstacle_for_a_tenant_whose_values_are_sea
         assert obstacles(sealed, of("number", "near", value=1)) == []
         assert sealed.run(of("number", "near", value=1), timeout_s=30).final_output == 1
         assert obstacles(sealed, of("number", "net", value=1)) == [("", "key_missing")]
-        with pytest.raises(ExecutionFailed, match="master key"):
+        with pytest.raises(ExecutionFailed, check=transcribed()):
             sealed.run(of("number", "net", value=1), timeout_s=30)
 
 
@@ -256,7 +257,7 @@ def test_a_rule_that_refuses_the_start_is_an_obstacle(cluster: Cluster, client: 
             '@id("no") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
         )
         assert obstacles(ruled, workflow) == [("data.workflow_id", "forbidden")]
-        with pytest.raises(ApiError, match="rule no forbids"):
+        with pytest.raises(ApiError, check=transcribed()):
             ruled.start(workflow)
 
 
@@ -295,4 +296,4 @@ def test_the_command_says_each_obstacle_with_its_line(cluster: Cluster, tmp_path
     result = run_cli("validate", "--cluster", "-n", cluster.nodes["v0"].address, str(file))
     assert result.returncode == 1
     told = " ".join(result.stdout.split())
-    assert ":6:19: nodes[0].policy.queue: no live worker takes the queue gpu. Start one with" in told
+    assert told == transcribed(":6:19", "nodes[0].policy.queue", "gpu")

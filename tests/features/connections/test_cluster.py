@@ -17,6 +17,7 @@ from tests.embedded_cluster import embedded_cluster
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.connections.rig import cli, echoing, key_file
 from tests.terminal import Screen
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError, WaitsForAgreement
@@ -75,7 +76,7 @@ def far(type, **data):
 def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo, tmp_path):
     worker, new = cluster.nodes["w0"], ("set", "first", "--type", "http", "-f", f"base_url={echo.url}")
     assert "--ask token" in cli(worker, *new, "-f", "token=in-the-open").output
-    assert "did you mean token?" in cli(worker, *new, "--ask", "tokn").output
+    assert cli(worker, *new, "--ask", "tokn").output == transcribed("token")
     assert cli(worker, *new, "--ask", "token", input="wrong-one\n").exit_code == 0
     refused = cli(worker, "test", "first")
     assert refused.exit_code == 1
@@ -131,7 +132,7 @@ def test_another_host_gets_neither_the_kept_secret_nor_the_allowance(client, ech
     keep(client, "moved", echo, token="kept-token")
     with echoing() as other:
         for call in (client.connections.set, client.connections.test):
-            with pytest.raises(ApiError, match=r"fields\.token: give it again"):
+            with pytest.raises(ApiError, check=transcribed()):
                 call("moved", {"base_url": other.url})
         client.connections.set("moved", {"base_url": other.url, "token": "mine-now"})
         assert {(each.allow, each.field) for each in client.connections.test("moved").nodes} == {
@@ -154,7 +155,7 @@ def test_changes_of_different_fields_at_once_all_count(voter, client, echo):
         )
     found = client.connections.get("busy")
     assert {*found.fields, *found.secrets} >= set(fields)
-    with pytest.raises(ApiError, match="already"):
+    with pytest.raises(ApiError, check=transcribed()):
         client.connections.set("busy", {}, only_new=True)
 
 
@@ -189,7 +190,7 @@ def test_tenants_roles_and_rules_decide_and_the_audit_log_has_it(voter, client, 
     )
     with SyncClient(voter.address, token=client.access.create_token("ann", role="author").text) as ann:
         for call in (ann.connections.test, ann.connections.remove):
-            with pytest.raises(ApiError, match="forbids"):
+            with pytest.raises(ApiError, check=transcribed()):
                 call("ours")
     told = ("http: base_url, token", f"+{echo.place}", "testConnection")
     eventually(
@@ -228,7 +229,7 @@ def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_
     options = ("--slots", "1", "--allow-http")
     with embedded_node(tmp_path / "old", *options) as old, old.client() as client:
         keep(client, "shop", echo)
-        with pytest.raises(ApiError, match="encryption new-key"):
+        with pytest.raises(ApiError, check=transcribed()):
             client.connections.set("shop", {"token": "long-lived"})
     with (
         embedded_node(tmp_path / "old", *options, *key_file(tmp_path / "key")) as old,
@@ -249,7 +250,7 @@ def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_
 def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_secrets(voter, client, echo):
     client.connections.set("api", {"base_url": f"{echo.url}/v1", "token": "wrong-token"}, type="http")
     refused = run(voter, "fetch", far("http", client="api", url="orders/7"))["error"]
-    assert f"`thaiyyal-node connections allow api {echo.place}`" in refused["message"]
+    assert refused["message"] == transcribed("api", echo.place)
     client.connections.allow("api", echo.place)
     assert "Bearer [secret api.token]" in run(voter, "fetch")["error"]["message"]
     assert eventually(lambda: client.connections.get("api").last_error, what="its error")["field"] == "token"
@@ -263,7 +264,7 @@ def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_sec
     client.connections.set("api", {"token": None, "user": "me", "password": "a:b%41"})
     assert run(voter, "fetch")["final_output"]["login"] == "Basic [secret api.login]"
     assert echo.logins[-1] == "Basic bWU6YTpiJTQx"
-    with pytest.raises(ApiError, match="used by workflow fetch"):
+    with pytest.raises(ApiError, check=transcribed("fetch")):
         client.connections.remove("api")
     client.connections.remove("api", force=True)
     assert run(voter, "fetch")["error"]["code"] == "http_client_unknown"
@@ -292,8 +293,6 @@ def test_a_rule_keeps_a_connection_from_a_workflow(voter, client, echo):
     )
     workflow = far("http", client="ruled", url="/")
     assert not run(voter, "may", workflow)["error"]
-    assert (
-        "step other/a may not use the connection ruled" in run(voter, "other", workflow)["error"]["message"]
-    )
+    assert run(voter, "other", workflow)["error"]["message"] == transcribed("other/a", "ruled")
     put_rules(voter, 'permit (principal, action == Action::"connect", resource == Host::"other.test:1");')
-    assert f"may not connect to {echo.place}" in run(voter, "may")["error"]["message"]
+    assert run(voter, "may")["error"]["message"] == transcribed(echo.place)

@@ -14,6 +14,7 @@ from tests.cluster_process import running_cluster
 from tests.decisions_rig import ask, deciding
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.test_goals_and_saved_on_a_node import Person, workflow
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
@@ -107,10 +108,9 @@ def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
 
 
 def test_a_workflow_to_notify_is_looked_for_in_the_budgets_tenant(served):
-    assert (
-        "notify names a workflow of tenant far"
-        in refused(served, "PUT", f"{BUDGETS}/far:day", {"amount": "1", "notify": "x"})[1]["detail"]
-    )
+    assert refused(served, "PUT", f"{BUDGETS}/far:day", {"amount": "1", "notify": "x"})[1][
+        "detail"
+    ] == transcribed("far")
 
 
 def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
@@ -131,7 +131,7 @@ def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
     served.request("PUT", f"{BUDGETS}/default:month:order", {"amount": "0.1", "then": "refuse"})
     status, problem, headers = refused(served, "POST", "/v1/executions", {"workflow_id": "order"})
     assert (status, problem["limit"], "default:month:order" in problem["detail"]) == (429, "budget", True)
-    assert problem["what_to_do"].startswith("Have the budget raised")
+    assert problem["what_to_do"] == transcribed()
     assert int(headers["Retry-After"]) == max(1, round(problem["retry_after_s"]))
     assert served.request("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})["status"] == "completed"
     assert served.request("GET", f"{BUDGETS}/default:month:order")["spent"] == "0.400000000"
@@ -149,7 +149,7 @@ def test_a_tenant_sees_its_own_as_far_as_rules_let_it_and_lifts_none(served):
     assert admin.refused("PUT", f"{BUDGETS}/walls:day", {"amount": "1000"}).startswith("403")
     assert admin.refused("DELETE", f"{BUDGETS}/walls:day").startswith("403")
     assert stranger.do("GET", BUDGETS)["items"] == []
-    assert stranger.refused("GET", f"{BUDGETS}/walls:day").startswith("404 there is no budget")
+    assert stranger.refused("GET", f"{BUDGETS}/walls:day") == transcribed("404")
     for query in ("all_tenants=true", "tenant=walls"):
         assert stranger.refused("GET", f"{BUDGETS}?{query}").startswith("403")
     admin.do(

@@ -10,6 +10,7 @@ from decimal import Decimal
 import pytest
 
 from tests.embedded_node import EmbeddedNode, embedded_node
+from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 from thaiyyal.cost import as_json
 
@@ -70,7 +71,7 @@ def test_a_budget_keeps_what_is_not_given_and_loses_what_is_none(client):
     changed = put("default", "month", workflow="order", warn=None)
     assert (changed["amount"], changed["warn"], changed["except_priority"]) == (10**6, None, 9)
     assert isinstance(client.cost.budget("default", "month", workflow="order")["spent"], Decimal)
-    with pytest.raises(ApiError, match="is a tenant"):
+    with pytest.raises(ApiError, check=transcribed()):
         put("default", "month", 1, workflow="")
     client.cost.delete_budget("default", "month", workflow="order")
     assert client.cost.budgets() == ()

@@ -14,6 +14,7 @@ from node.coordinator.state.usage import encode_usage
 from tests.embedded_node import run_cli
 from tests.features.cost import metering_steps
 from tests.process import test_hosts
+from tests.transcripts import Transcribed, transcribed
 from tests.walls import needs_walls
 from thaiyyal import StepFailed
 from thaiyyal.testing import Context
@@ -30,27 +31,29 @@ def test_amounts_are_summed_by_name() -> None:
 @pytest.mark.parametrize(
     ("name", "amount", "said"),
     [
-        ("LLM tokens", 1, "is no name"),
-        ("a" * 41, 1, "is no name"),
-        ("a\n", 1, "is no name"),
-        (5, 1, "type int is no name"),
-        ("m0", "1", "must be a number"),
-        ("m0", True, "must be a number"),
-        ("m0", None, "must be a number"),
-        ("m0", -1, "from 0 to"),
-        ("m0", float("nan"), "from 0 to"),
-        ("m0", float("inf"), "from 0 to"),
-        ("m0", 10**400, "from 0 to"),
-        ("m0", 1e15, "as its sum"),
-        ("m8", 1, "one name too many"),
+        ("LLM tokens", 1, transcribed()),
+        ("a" * 41, 1, transcribed()),
+        ("a\n", 1, transcribed()),
+        (5, 1, transcribed("int")),
+        ("m0", "1", transcribed()),
+        ("m0", True, transcribed()),
+        ("m0", None, transcribed()),
+        ("m0", -1, transcribed()),
+        ("m0", float("nan"), transcribed()),
+        ("m0", float("inf"), transcribed()),
+        ("m0", 10**400, transcribed()),
+        ("m0", 1e15, transcribed()),
+        ("m8", 1, transcribed()),
     ],
     ids=lambda each: str(each)[:20],
 )
-def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(name: Any, amount: Any, said: str) -> None:
+def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(
+    name: Any, amount: Any, said: Transcribed
+) -> None:
     ctx, eight = Context(), {f"m{at}": 1.0 for at in range(8)}
     for each in eight:
         ctx.meter(each, 1)
-    with pytest.raises(StepFailed, match=said) as raised:
+    with pytest.raises(StepFailed, check=said) as raised:
         ctx.meter(name, amount)
     assert (raised.value.code, raised.value.retryable, ctx.meters) == ("meter_invalid", False, eight)
 

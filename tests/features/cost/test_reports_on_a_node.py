@@ -16,6 +16,7 @@ import pytest
 
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.cost import metering_steps
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
@@ -216,7 +217,7 @@ def test_the_export_adds_up_to_the_report_and_its_names_stay_text(served):
     for row in rows:
         cost = Decimal(row["ListUnitPrice"]) * Decimal(row["PricingQuantity"])
         assert float(cost) == pytest.approx(float(row["ListCost"]), rel=1e-9)
-    assert "some rows lack a price" in done.stderr
+    assert done.stderr == transcribed()
     with pytest.raises(HTTPError, match="409"):  # its first days are not kept
         served.request("GET", "/v1/cost/export?last=90d")
 

@@ -5,6 +5,7 @@ import pytest
 
 from tests.embedded_cluster import embedded_cluster
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.transcripts import transcribed
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -59,7 +60,7 @@ def test_a_step_in_a_loop_means_the_event_before_it_began(admin, fork):
     body = {"from_step": "discount", "path": [1], "inputs": {"totals": [20, 12, 30], "voucher": 10}}
     forecast = admin.send("POST", fork, body | {"dry_run": True})
     assert forecast["lines"] == [
-        "keeps 1 result, of which discount[0] has read the old voucher",
+        transcribed("1", "discount[0]", "voucher"),
         "runs discount[1], discount[2], each, total",
     ]
     components = admin.get("/v1/openapi.json")["components"]
@@ -101,28 +102,28 @@ def test_an_operator_takes_another_version_and_only_an_author_sends_a_definition
 @pytest.mark.parametrize(
     ("body", "refusal"),
     [
-        ({}, "missing_field"),
-        ({"at": 0}, "invalid_value"),
-        ({"at": 1, "from_step": "each"}, "both given"),
-        ({"at": 1, "path": [0]}, "goes with `from_step`"),
-        ({"at": 1, "version": 1, "workflow": order()}, "both given"),
-        ({"at": 999}, "404.*has the events 1 to"),
-        ({"at": 1, "version": 9}, "404"),
-        ({"at": 1, "workflow": order("1 +")}, "422"),
-        ({"at": 9, "results": {"discount": 1}}, r"409.*named like discount\[0\]"),
-        ({"at": 9, "results": {"nobody[0]": 1}}, "409.*no step 'nobody'"),
-        ({"from_step": "discount"}, "409.*inside the loop each: fork from each.*`path`"),
-        ({"from_step": "discount", "path": [7]}, r"409.*does not tell that discount\[7\] began"),
+        ({}, transcribed("missing_field")),
+        ({"at": 0}, transcribed("invalid_value")),
+        ({"at": 1, "from_step": "each"}, transcribed()),
+        ({"at": 1, "path": [0]}, transcribed()),
+        ({"at": 1, "version": 1, "workflow": order()}, transcribed()),
+        ({"at": 999}, transcribed("404")),
+        ({"at": 1, "version": 9}, transcribed("404")),
+        ({"at": 1, "workflow": order("1 +")}, transcribed("422")),
+        ({"at": 9, "results": {"discount": 1}}, transcribed("409", "discount", "discount[0]")),
+        ({"at": 9, "results": {"nobody[0]": 1}}, transcribed("409", "nobody")),
+        ({"from_step": "discount"}, transcribed("409", "each")),
+        ({"from_step": "discount", "path": [7]}, transcribed("409", "discount[7]")),
     ],
 )
 def test_what_cannot_be_is_refused_with_its_reason(admin, fork, body, refusal):
-    with pytest.raises(Refused, match=refusal):
+    with pytest.raises(Refused, check=refusal):
         admin.send("POST", fork, body)
 
 
 def test_a_key_stands_for_one_fork(admin, fork):
     assert admin.post(fork, at=5, key="once")["id"] == admin.post(fork, at=5, key="once")["id"]
-    with pytest.raises(Refused, match="another request"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.post(fork, at=6, key="once")
 
 
@@ -141,7 +142,7 @@ def test_a_decision_in_a_round_stands_for_nothing_else_and_is_given_only_by_who_
     clerk.post(f"/v1/executions/{decided['id']}/signals/ok", payload={"approved": True})
     at, path = last_event(admin, admin.ended(decided)["id"]), f"/v1/executions/{decided['id']}/fork"
     assert clerk.post(path, at=at)["status"] == "completed"
-    with pytest.raises(Refused, match=r"ok\[0\] was decided, and not for inputs like these"):
+    with pytest.raises(Refused, check=transcribed("ok[0]")):
         clerk.post(path, at=at, inputs={"sum": 1000})
     assert (
         clerk.send("POST", path, {"from_step": "ok", "path": [0], "inputs": {"sum": 1000}})["status"]
@@ -179,7 +180,7 @@ def test_marked_values_stay_marked_and_go_to_no_definition_of_who_may_not_see_th
     assert (made["status"], ANN in repr(made)) == ("completed", False)
     assert admin.ended(made)["final_output"] == [f"dear {ANN}", "true"]
     assert output(admin, path, at=last, workflow=fixed, inputs={"email": ANN, "big": ""})[0] == f"dear {ANN}"
-    with pytest.raises(Refused, match=r"403.*class personal"):
+    with pytest.raises(Refused, check=transcribed("403", "personal")):
         author.post(path, at=last, workflow=fixed)
-    with pytest.raises(Refused, match="marks its data otherwise"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.post(path, at=last, workflow=order())

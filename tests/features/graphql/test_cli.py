@@ -19,6 +19,7 @@ from cli.main import main
 from tests import forks
 from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.node_process import ROOT
+from tests.transcripts import Transcribed, transcribed
 
 ECHO = {
     "language": 2,
@@ -106,18 +107,18 @@ def test_errors_have_their_place_what_to_do_and_a_status_by_how_much_has_failed(
 @pytest.mark.parametrize(
     ("arguments", "cause"),
     [
-        ((), "give one of these"),
-        (("{ a }", "--schema"), "give one of these"),
-        (("none.graphql",), "there is no file none.graphql"),
-        (("",), "empty"),
-        (("{ a }", "--key", "order 17"), "without spaces"),
-        (("{ a }", "--after", "1"), "goes with a subscription"),
-        (("{ a }", "-i", "a=1", "--file", "a=one.graphql"), "by --input and by --file"),
+        ((), transcribed()),
+        (("{ a }", "--schema"), transcribed()),
+        (("none.graphql",), transcribed("none.graphql")),
+        (("",), transcribed()),
+        (("{ a }", "--key", "order 17"), transcribed()),
+        (("{ a }", "--after", "1"), transcribed()),
+        (("{ a }", "-i", "a=1", "--file", "a=one.graphql"), transcribed("--input", "--file")),
     ],
 )
-def test_wrong_arguments_are_named(command: Command, arguments: tuple[str, ...], cause: str) -> None:
+def test_wrong_arguments_are_named(command: Command, arguments: tuple[str, ...], cause: Transcribed) -> None:
     ran = command("graphql", *arguments)
-    assert (ran.status, ran.out, cause in ran.err) == (2, "", True)
+    assert (ran.status, ran.out, ran.err) == (2, "", cause)
 
 
 def test_the_schema_is_printed_as_a_file_has_it(command: Command) -> None:
@@ -197,7 +198,7 @@ def test_no_file_is_kept_when_one_has_a_problem(command: Command) -> None:
         "typo.graphql:3:3: ",
         "empty.graphql: it is empty",
     )
-    assert last == "Error: 2 problems in 2 of 3 files; none was kept"
+    assert last == transcribed("2", "3")
     checked = command("access", "documents", "put", "good.graphql", "--dry-run", "--json")
     assert json.loads(checked.out) == [{"file": "good.graphql", "id": read_document("good.graphql").id}]
     assert command("access", "documents", "list", "--json").out == before

@@ -14,6 +14,7 @@ import pytest
 from aiohttp import web
 
 from tests.embedded_node import EmbeddedNode, embedded_node
+from tests.transcripts import transcribed
 from thaiyyal import ApiError, Client, GraphQLError, SyncClient, Unreachable, WaitsForAgreement
 from thaiyyal.client import RetrySettings
 from thaiyyal.graphql import KEYED
@@ -112,7 +113,7 @@ def test_a_token_for_documents_runs_those_that_are_kept_and_nothing_else(
 
 
 def test_a_mutation_is_never_sent_as_a_stream(client: SyncClient) -> None:
-    with pytest.raises(ValueError, match="is a mutation"):
+    with pytest.raises(ValueError, check=transcribed()):
         next(client.subscribe(START))
     with pytest.raises(ApiError, match="method_not_allowed"):
         next(client.subscribe(document_id=client.access.put_document(START).id))
@@ -313,7 +314,7 @@ async def test_a_stream_that_ends_early_is_asked_for_again_behind_its_last_whole
 
 async def test_a_subscription_that_no_node_keeps_up_is_given_up() -> None:
     async with scripted(b"", retry=RetrySettings(attempts_max=1)) as (client, _):
-        with pytest.raises(Unreachable, match="broken off"):
+        with pytest.raises(Unreachable, check=transcribed()):
             await anext(client.subscribe(CHANGES))
 
 
@@ -329,7 +330,7 @@ async def test_what_cannot_be_right_is_not_sent() -> None:
             with pytest.raises(ValueError, match=cause):
                 await client.graphql(**arguments)
         assert not script.requests
-        with pytest.raises(ApiError, match="address of a node"):
+        with pytest.raises(ApiError, check=transcribed()):
             await client.graphql("{ a }")
 
 

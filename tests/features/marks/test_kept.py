@@ -12,6 +12,7 @@ import pytest
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.marks_rig import options, person, register, step
 from tests.node_process import ROOT
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal.client import ApiError
 
 pytestmark = pytest.mark.timeout(120)
@@ -41,7 +42,7 @@ def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: Embedde
         marks = client.marks.put(
             "original", subjects=["context.customer"], inputs={"ibn": "payment", "email": "personal"}
         )
-    assert list(marks.warnings) == ["no step reads the input 'ibn'; did you mean 'iban'?"]
+    assert list(marks.warnings) == [transcribed("ibn", "iban")]
 
 
 def test_an_editors_class_is_no_mark_beside_kept_ones(served: EmbeddedNode) -> None:
@@ -63,18 +64,18 @@ def test_the_way_has_kept_marks_and_follows_sub_workflows(served: EmbeddedNode) 
         "data", "mark", "refund", "--subject", "inputs.email", "--class", "iban=payment", node=served
     )
     assert "input\temail\tpersonal" in marked.stdout, marked.stderr
-    assert "the default of input iban is written into the workflow" in marked.stderr
+    assert marked.stderr == transcribed("iban")
     assert run_cli("workflows", "show", "refund", "--data", node=served).stdout.splitlines() == [
         "about  inputs.email",
         "",
         "payment",
-        "  comes from  input iban",
+        transcribed("iban"),
         "  is in       pay",
         "  let go by   count",
         "  goes to     host api.bank.example (step pay)",
         "",
         "personal",
-        "  comes from  input email",
+        transcribed("email"),
         "  is in       tell, tell/send",
         "  goes to     workflow notify (step tell)",
         "              host mail.example.org (step tell/send)",
@@ -89,14 +90,14 @@ def test_the_way_has_kept_marks_and_follows_sub_workflows(served: EmbeddedNode) 
         client.marks.put("notify", steps={"send": "health"})
         assert [each.classes for each in client.marks.way("refund").steps] == [[], [], ["health"]]
         for gone in (client.marks.get, client.marks.remove):
-            with pytest.raises(ApiError, match="no marks are kept"):
+            with pytest.raises(ApiError, check=transcribed()):
                 gone("refund")
 
 
 def test_a_workflow_that_starts_itself_is_followed_once(served: EmbeddedNode) -> None:
     register(served, "again", step("a", "sub_workflow", workflow_id="again", inputs={"x": "{{ inputs.x }}"}))
     with served.client() as client:
-        assert "there is no subject" in client.marks.put("again", inputs={"x": "health"}).warnings[0]
+        assert client.marks.put("again", inputs={"x": "health"}).warnings[0] == transcribed()
         inner = client.marks.way("again").sub_workflows["a"]
     assert inner is not None
     assert inner.sub_workflows == {"a": None}
@@ -105,18 +106,20 @@ def test_a_workflow_that_starts_itself_is_followed_once(served: EmbeddedNode) ->
 @pytest.mark.parametrize(
     ("marks", "said"),
     [
-        ({}, "nothing is marked"),
-        ({"inputs": {"iban": "money"}}, "there is no class money"),
-        ({"inputs": {"iban": [f"c{n}" for n in range(9)]}}, "9 classes"),
-        ({"subjects": ["context.emial"]}, "no input 'emial'; did you mean 'email'"),
-        ({"subjects": ["node.pay"]}, "sees inputs and context only"),
-        ({"steps": {"pey": "health"}}, "no step 'pey'; did you mean 'pay'"),
-        ({"steps": {"pay": "none"}}, "lets go only"),
-        ({"steps": {f"{n:0200}": "health" for n in range(100)}}, "marks_bytes_max"),
+        ({}, transcribed()),
+        ({"inputs": {"iban": "money"}}, transcribed("money")),
+        ({"inputs": {"iban": [f"c{n}" for n in range(9)]}}, transcribed("9")),
+        ({"subjects": ["context.emial"]}, transcribed("emial", "email")),
+        ({"subjects": ["node.pay"]}, transcribed()),
+        ({"steps": {"pey": "health"}}, transcribed("pey", "pay")),
+        ({"steps": {"pay": "none"}}, transcribed()),
+        ({"steps": {f"{n:0200}": "health" for n in range(100)}}, transcribed("marks_bytes_max")),
     ],
 )
-def test_marks_that_do_not_fit_are_refused(served: EmbeddedNode, marks: dict[str, Any], said: str) -> None:
-    with served.client() as client, pytest.raises(ApiError, match=said):
+def test_marks_that_do_not_fit_are_refused(
+    served: EmbeddedNode, marks: dict[str, Any], said: Transcribed
+) -> None:
+    with served.client() as client, pytest.raises(ApiError, check=said):
         client.marks.put("refund", **marks)
 
 
@@ -184,7 +187,7 @@ def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: Embe
             nodes = [step("echo", "expression", name, expression="1")]
             return {"language": 2, "workflow_id": "nine", "nodes": nodes, "edges": []}
 
-        with pytest.raises(ApiError, match=r"with its kept marks the workflow has 9 classes \(limit: 8\)"):
+        with pytest.raises(ApiError, check=transcribed("9", "8")):
             client.register_workflow(version("health"))
         client.register_workflow(version("c7"))
     assert served.request("GET", "/v1/workflows/nine")["version"] == 1

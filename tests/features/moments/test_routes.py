@@ -14,6 +14,7 @@ import pytest
 from tests.cluster_process import running_cluster
 from tests.embedded_cluster import embedded_cluster
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
@@ -183,7 +184,7 @@ def test_nothing_tells_of_a_marked_value_but_to_who_may_see_it_and_to_nobody_onc
     for who in (viewer, admin.but(X_Thaiyyal_Masks="all")):
         assert not re.search("xyzzy|de8937", everything(who))
         assert (guess(who)["at"], "[payment]" in guess(who)["masked"]) == (None, True)
-    with pytest.raises(Refused, match=r"masks have stood for values: .*\[payment\]"):
+    with pytest.raises(Refused, check=transcribed("[payment]")):
         viewer.post(f"{path}/evaluate", expression="inputs.iban.country")
     assert viewer.post(f"{path}/evaluate", expression="inputs.n + 1")["value"] == 5
     assert reads() == before

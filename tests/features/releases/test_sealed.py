@@ -6,6 +6,7 @@ from tests.embedded_cluster import embedded_cluster
 from tests.embedded_node import embedded_node, run_cli
 from tests.marks_rig import options
 from tests.releases_rig import calling, giving
+from tests.transcripts import transcribed
 from thaiyyal.client import ApiError, Start
 
 MARKED = {"inputs": {"customer": {"class": "personal"}}}
@@ -53,10 +54,10 @@ def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
         marked = run("marked")
         assert run("plain") == plain
         said = run_cli("workflows", "rollback", "order", node=cluster.nodes["w"]).stderr
-        assert 'class of input customer: "personal" -> not given' in said
+        assert said == transcribed("customer", "personal")
         assert (run("marked"), run("plain")) == (marked, plain)
         for key in ("plain", "marked"):
-            with pytest.raises(ApiError, match="another request"):
+            with pytest.raises(ApiError, check=transcribed()):
                 run(key, "bob")
 
 

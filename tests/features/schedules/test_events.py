@@ -15,6 +15,7 @@ import pytest
 from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.login import headers as login
 from tests.node_process import ROOT
+from tests.transcripts import transcribed
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -103,7 +104,7 @@ def test_a_schedule_that_cannot_start_keeps_no_other_from_it(running: EmbeddedNo
     [event] = send(running, {"type": "order", "source": "/", "id": "1", "data": {"nr": 5}})
     narrow, wide = event["schedules"]
     assert wide["execution_id"]
-    assert (narrow["execution_id"], "no field 'number'" in narrow["reason"]) == (None, True)
+    assert (narrow["execution_id"], narrow["reason"]) == (None, transcribed("number"))
     [refused] = running.request("GET", "/v1/schedules/narrow/log")["items"]
     assert (refused["what"], refused["reason"]) == ("refused", narrow["reason"])
     schedule(running, "narrow", when={"event": "order"}, inputs={"event": "{{ schedule.event.data.nr }}"})
@@ -119,7 +120,7 @@ def test_what_is_no_event_is_refused_with_its_place_and_starts_nothing(running: 
     with refused.value as answer:
         problem = json.loads(answer.read())
     assert (answer.code, problem["problems"][0]["path"]) == (400, "[1].id")
-    assert problem["detail"].startswith("[1].id: is missing; send, as a field of the event")
+    assert problem["detail"] == transcribed("[1].id")
     assert running.request("GET", "/v1/schedules/whole/log")["items"] == []
 
 

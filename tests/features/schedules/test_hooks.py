@@ -28,6 +28,7 @@ from tests.login import headers as login
 from tests.node_process import NodeProcess
 from tests.otlp import Receiver, receiver
 from tests.process.test_sealing import found_in_files
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.api.senders.test_challenges import SLACK as SLACK_ASKS
 from tests.unit.api.senders.test_signatures import GITHUB, SLACK, STRIPE
 from tests.waiting import eventually
@@ -156,20 +157,22 @@ def result(cluster: Cluster, id: str) -> Any:
 @pytest.mark.parametrize(
     ("when", "path", "problem"),
     [
-        ({"hook": False}, "when.hook", "is true"),
-        ({"answer": "yes"}, "when.answer", "true or false"),
-        ({"path": "/orders"}, "when.path", "does not go with `hook`"),
-        ({"zone": "Mars"}, "when.zone", "unknown time zone"),
-        ({"secret": "A"}, "when.secret", "needs `signed`"),
-        ({"signed": "gitub", "secret": "A"}, "when.signed", "must be github, stripe, slack"),
-        ({"signed": {"header": "X Token"}, "secret": "A"}, "when.signed", "a header that has the secret"),
-        ({"signed": "github", "secret": "no name"}, "when.secret", "the name of a secret"),
-        ({"signed": "github", "secret": []}, "when.secret", "a list of up to 5"),
-        ({"signed": "github", "secret": ["A"] * 6}, "when.secret", "a list of up to 5"),
+        ({"hook": False}, "when.hook", transcribed()),
+        ({"answer": "yes"}, "when.answer", transcribed()),
+        ({"path": "/orders"}, "when.path", transcribed("hook")),
+        ({"zone": "Mars"}, "when.zone", transcribed()),
+        ({"secret": "A"}, "when.secret", transcribed()),
+        ({"signed": "gitub", "secret": "A"}, "when.signed", transcribed("github, stripe, slack")),
+        ({"signed": {"header": "X Token"}, "secret": "A"}, "when.signed", transcribed()),
+        ({"signed": "github", "secret": "no name"}, "when.secret", transcribed()),
+        ({"signed": "github", "secret": []}, "when.secret", transcribed("5")),
+        ({"signed": "github", "secret": ["A"] * 6}, "when.secret", transcribed("5")),
     ],
 )
-def test_what_no_hook_can_be_is_refused_with_its_place(when: dict[str, Any], path: str, problem: str) -> None:
-    with pytest.raises(DefinitionInvalid, match=problem) as refused:
+def test_what_no_hook_can_be_is_refused_with_its_place(
+    when: dict[str, Any], path: str, problem: Transcribed
+) -> None:
+    with pytest.raises(DefinitionInvalid, check=problem) as refused:
         definition_of(json.dumps({"workflow": "w", "when": {"hook": True, **when}}).encode())
     assert refused.value.path == path
 
@@ -181,9 +184,9 @@ def test_a_signed_hook_has_a_secret_such_as_its_sender_makes(cluster: Cluster) -
         definition = {"workflow": "body", "when": {"hook": True, "signed": signed}}
         return str(asked(cluster, "PUT", "/v1/schedules/new-orders", definition).json()["detail"])
 
-    assert "there is no secret 'hook_new_orders'; keep it first" in refusal("github")
+    assert refusal("github") == transcribed("hook_new_orders")
     ask(cluster, "PUT", "/v1/secrets/hook_new_orders", {"value": "no Base64"})
-    assert "is not whsec_ and Base64" in refusal("standard-webhooks")
+    assert refusal("standard-webhooks") == transcribed()
 
 
 # ---- what senders send ---------------------------------------------------------------------------------------------
@@ -343,7 +346,7 @@ def test_a_wrong_address_is_told_from_a_wrong_method_and_too_much(cluster: Clust
     assert send(to.url, b"x" * (5 * 1024 * 1024 + 1)).status == 413
     for wrong in (to.url[:-1], to.url.replace(to.name, "other"), to.url.replace(TENANT, "default")):
         answer = send(wrong, b"{}")
-        assert (answer.status, answer.json()["detail"]) == (404, "there is no hook at this address")
+        assert (answer.status, answer.json()["detail"]) == (404, transcribed())
     assert [line["what"] for line in log_of(cluster, to)] == ["refused", "started", "refused"]
 
 
@@ -353,7 +356,7 @@ def test_inputs_that_do_not_fit_are_refused_and_can_be_taken_once_they_do(cluste
     inputs = "{{ schedule.event.body.number }}"
     ask(cluster, "PUT", path, {**definition, "inputs": {"event": {"body": inputs}}})
     answer = send(to.url, b'{"nr": 7}', {"Content-Type": "application/json"})
-    assert (answer.status, "no field 'number'" in answer.json()["detail"]) == (422, True)
+    assert (answer.status, answer.json()["detail"]) == (422, transcribed("number"))
     [refused] = log_of(cluster, to)
     ask(cluster, "PUT", path, {**definition, "inputs": {"event": {"body": inputs.replace("number", "nr")}}})
     run = ask(cluster, "POST", f"{path}/run", {"delivery": refused["delivery"]})

@@ -10,6 +10,7 @@ from urllib.error import HTTPError
 import pytest
 
 from tests.embedded_node import Tenant
+from tests.transcripts import transcribed
 
 
 def test_a_repeated_request_starts_one_run_though_its_inputs_have_the_time_in_them(tenant: Tenant) -> None:
@@ -39,4 +40,4 @@ def test_a_schedule_takes_no_file_that_is_gone_before_it_is_due(tenant: Tenant) 
     inputs = {"logo": {"$payload": "5d" * 32}}
     body = {"workflow": "report", "when": {"cron": "0 2 * * *"}, "inputs": inputs}
     status, why = refusal(tenant, "PUT", "/v1/schedules/nightly", body)
-    assert (status, "gone after a day" in why) == (400, True)
+    assert (status, why) == (400, transcribed())

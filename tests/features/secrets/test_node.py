@@ -14,6 +14,7 @@ from cli.main import commands
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.embedded_node import run_cli
 from tests.features.secrets.rig import STEPS, ended, hurried, link, start, waits
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 PROGRAM = """#!/bin/sh
@@ -199,7 +200,7 @@ def test_tasks_wait_beyond_their_limits_for_a_store_and_keep_no_other_from_runni
 def test_a_write_that_cannot_wait_on_the_event_loop_is_not_repeated_and_is_told_the_way(served, away):
     error = run(served, "writer", one_step("read", "computes_and_writes", start="fla"))["error"]
     assert error["code"] == "store_unavailable"
-    assert "await ctx.asecret" in error["message"]
+    assert error["message"] == transcribed("ctx.asecret")
 
 
 def test_a_cancel_ends_a_step_that_waits_and_a_secret_that_is_set_meanwhile_lets_one_go_on(served, away):

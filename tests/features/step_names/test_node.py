@@ -18,6 +18,7 @@ from node.identity.authority import Authority, is_issued_by, make_key_and_csr, r
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.embedded_node import run_cli
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 
@@ -67,22 +68,22 @@ def test_the_documents_need_no_login_and_the_bundle_has_the_ca_that_is_not_the_n
 @pytest.mark.parametrize(
     ("workflow", "audience", "words"),
     [
-        ("payroll", "bank", "step payroll/pay_out may not show its name to bank: no rule permits it"),
-        ("refund", "cloud", "may not show its name to cloud: no rule permits it"),
-        ("refund", "thaiyyal:certificate", "is not for steps"),
-        ("refund", "thaiyyal:store:vault", "is not for steps"),
-        ("refund", "", "is no audience"),
-        ("refund", ["bank", "cloud"], "a token is for one audience"),
+        ("payroll", "bank", transcribed("payroll/pay_out", "bank")),
+        ("refund", "cloud", transcribed("cloud")),
+        ("refund", "thaiyyal:certificate", transcribed()),
+        ("refund", "thaiyyal:store:vault", transcribed()),
+        ("refund", "", transcribed()),
+        ("refund", ["bank", "cloud"], transcribed()),
     ],
 )
 def test_a_step_gets_no_token_that_no_rule_permits(served, workflow, audience, words):
     error = run(served, workflow, one_step("pay_out", "get_token", audience=audience))["error"]
-    assert words in error["message"]
+    assert error["message"] == words
 
 
 def test_a_certificate_needs_its_rule_and_async_steps_get_both(served):
     error = run(served, "payroll", one_step("pay_out", "mutual_tls", url="", ca=""))["error"]
-    assert "may not show its name to thaiyyal:certificate: no rule permits it" in error["message"]
+    assert error["message"] == transcribed("thaiyyal:certificate")
     token, name = run(served, "refund", one_step("pay_out", "await_names"))["final_output"]
     assert (token, name.split("/", 3)[3]) == ("[secret token]", "default/refund/pay_out")
 
@@ -94,7 +95,7 @@ def test_tokens_and_private_keys_are_in_no_result_error_or_line(served):
     assert set(result["key"].splitlines()[1:-1]) == {"[secret key]"}
     read_certificate(result["public"].encode())
     error = run(served, "refund", one_step("pay_out", "spill_names", fails=True))["error"]
-    assert error["message"].endswith("the bank does not take [secret token]")
+    assert error["message"] == transcribed("[secret token]")
     assert "Bearer [secret token]" in served.log_text()
     assert "eyJ" not in served.log_text()
     assert "MIGH" not in served.log_text()
@@ -105,7 +106,7 @@ def test_an_attempt_gets_twenty_tokens_a_second_and_then_is_told_the_limit(serve
     assert found[:20] == ["[secret token]"] * 20
     code, message = found[20]
     assert code == "overloaded"
-    assert "more than 20 tokens and certificates a second" in message
+    assert message == transcribed("20")
 
 
 class _TellsName(BaseHTTPRequestHandler):

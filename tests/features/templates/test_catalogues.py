@@ -20,6 +20,7 @@ from tests.cluster_process import running_cluster
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, files_of, serving
 from tests.ssh_keys import Key, ssh_keygen
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
@@ -83,7 +84,7 @@ def test_sealing_writes_nothing_where_a_link_is_found_or_signing_fails(keeper: K
     (keeper.folder / "weekly/key").symlink_to(keeper.key.path)
     done = run_cli("catalogues", "seal", str(keeper.folder))
     assert (done.returncode, keeper.files()["catalogue.json"]) == (1, before["catalogue.json"])
-    assert "weekly/key is a link" in done.stderr
+    assert done.stderr == transcribed("weekly/key")
 
 
 def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
@@ -144,7 +145,7 @@ def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
         with pytest.raises(ApiError, match="localhost"):
             add("git", "/git/flows.git")
         client.connections.set("forge", {"base_url": server.url, "token": "s3cret-token"}, type="http")
-        with pytest.raises(ApiError, match=f"connections allow forge {server.place}"):
+        with pytest.raises(ApiError, check=transcribed("forge", server.place)):
             add("git", "/git/flows.git", connection="forge")
         assert not server.asked
         client.connections.allow("forge", server.place)
@@ -154,9 +155,9 @@ def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
             add("web", "/files/flows/", connection="forge"),
         ]
         assert [(each.kind, each.templates) for each in added] == [("git", 2), ("http", 2)]
-        with pytest.raises(ApiError, match=f"does not reach {other.place}"):
+        with pytest.raises(ApiError, check=transcribed(other.place)):
             add("moved", "/moved/files/flows", connection="forge")
-        with pytest.raises(ApiError, match="whose login goes nowhere else"):
+        with pytest.raises(ApiError, check=transcribed()):
             client.catalogues.add("other", other.url, key=keeper.key.public, connection="forge")
         assert not other.asked
     with served.client() as client:
@@ -169,24 +170,24 @@ def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
     wheel = get(served, f"/v1/catalogues/git/{WHEEL}", token_of(served, "default", "viewer"))
     assert wheel == keeper.files()[WHEEL]
     assert not list((served.data_dir / "payloads/spool").iterdir())
-    assert "say which: git/weekly, web/weekly" in run_cli("templates", "show", "weekly", node=served).stderr
+    assert run_cli("templates", "show", "weekly", node=served).stderr == transcribed("git/weekly, web/weekly")
 
 
 @pytest.mark.parametrize(
-    ("source", "given", "why"),
+    ("source", "given"),
     [
-        ("https://example.com/flows", {"key": None}, "key.*is needed"),
-        ("/srv/flows", {}, "must begin with https://"),
-        ("file:///srv/flows", {}, "must begin with https://"),
-        ("https://me:pw@example.com/flows", {}, "a login goes into a connection"),
-        ("flows", {"files": {"a/b": b""}, "ref": "v1"}, "leave it out for a folder"),
+        ("https://example.com/flows", {"key": None}),
+        ("/srv/flows", {}),
+        ("file:///srv/flows", {}),
+        ("https://me:pw@example.com/flows", {}),
+        ("flows", {"files": {"a/b": b""}, "ref": "v1"}),
     ],
 )
 def test_a_source_that_cannot_be_is_refused_before_anything_is_fetched(
-    served: EmbeddedNode, keeper: Keeper, source: str, given: dict[str, Any], why: str
+    served: EmbeddedNode, keeper: Keeper, source: str, given: dict[str, Any]
 ):
     source = source.replace("example.com", served.address.removeprefix("http://"))
-    with served.client() as client, pytest.raises(ApiError, match=why):
+    with served.client() as client, pytest.raises(ApiError, check=transcribed()):
         client.catalogues.add("odd", source, **{"key": keeper.key.public} | given)
 
 
@@ -223,7 +224,7 @@ def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
         permit = f'permit (principal == Step::"templates:catalogues/yes", action == Action::"connect", resource == Host::"{server.place}");'  # noqa: E501
         client.access.put_rules(f'@id("one")\n{permit}')
         given = {"source": f"{server.url}/files/flows", "key": keeper.key.public, "connection": "web"}
-        with pytest.raises(ApiError, match="templates:catalogues/no may not connect"):
+        with pytest.raises(ApiError, check=transcribed("templates:catalogues/no")):
             client.catalogues.add("no", **given)
         assert client.catalogues.add("yes", **given).templates == 2
 

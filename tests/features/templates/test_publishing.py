@@ -19,6 +19,7 @@ from tests.features.templates.test_checking import TOKEN, write
 from tests.features.templates.test_using import Here
 from tests.features.templates.to_be_used import chain, setting
 from tests.ssh_keys import Key
+from tests.transcripts import transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
 from workflow.templates.publishing.draft import Draft, next_version
@@ -181,8 +182,7 @@ def test_a_value_of_an_execution_is_refused_until_another_is_put_in_its_place(
     id = desk.ran("greet", chain(setting("hi", to="{{ inputs.to }}")), to="ann@acme-works.de", word=PLAIN)
     publish = f"templates publish greet --to {tmp_path} --licence MIT --execution {id} --yes"
     said = desk.says(publish, 1)
-    assert "inputs.to: a person's mail address" in said
-    assert "inputs.word: the value of the secret PHRASE" in said
+    assert said == transcribed("inputs.to", "inputs.word", "PHRASE")
     assert PLAIN not in said
     desk.says(f"{publish} --set inputs.word=hello --replace acme-works.de example.com")
     assert read(tmp_path / "greet/samples/completed.json")["expect"] == {"to": "ann@example.com"}
@@ -291,10 +291,9 @@ def test_another_workflow_of_the_same_name_replaces_a_template_only_by_name(
     desk.says(saved(tmp_path, chain(setting("first", n=1))) + f" --sign {desk.key.path}")
     before = contents(tmp_path / "flows")
     publish = saved(tmp_path, chain(setting("second", n=2)))
-    assert "has another workflow than flow" in desk.says(publish, 1)
+    assert desk.says(publish, 1) == transcribed("flow")
     told = desk.says(f"{publish} --name flow --dry-run")
-    assert f"this replaces {tmp_path}/flows/flow/workflow.json" in told
-    assert "loses its signature" in told
+    assert told == transcribed(tmp_path, "/flows/flow/workflow.json")
     assert contents(tmp_path / "flows") == before
     desk.says(f"{publish} --name flow")
     assert read(tmp_path / "flows/flow/workflow.json")["nodes"][0]["id"] == "second"
@@ -315,7 +314,7 @@ def test_at_a_terminal_a_person_renames_declines_and_agrees(desk: Desk, tmp_path
 def test_the_folder_is_as_it_was_when_signing_fails(desk: Desk, tmp_path: Path) -> None:
     publish = saved(tmp_path, chain(setting("note", text="Acme 10.2.0.1")))
     publish += f" --allow 10.2.0.1 {shlex.quote('a version')}"
-    assert "allowed: a private address (a version)" in desk.says(publish)
+    assert desk.says(publish) == transcribed("(a version)")
     before = contents(tmp_path)
     desk.says(f"{publish} --name other --sign {tmp_path}/one.json", 1)
     desk.says(f"{publish} --sign {tmp_path}/one.json", 1)

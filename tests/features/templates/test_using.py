@@ -21,6 +21,7 @@ from tests.decisions_rig import Missing, deciding
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of, written
 from tests.terminal import Screen
+from tests.transcripts import transcribed
 from tests.waiting import wait_for_process
 from thaiyyal import SyncClient, WaitsForAgreement
 from thaiyyal.client import ApiError
@@ -115,7 +116,7 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
 def test_search_try_and_use_lead_to_a_workflow_that_has_run(here: Here) -> None:
     assert here.says("templates search shopping basket --ready").startswith("order\t")
     assert "sample small: passed" in here.says("templates try order")
-    assert "thaiyyal-node run --id prices" in here.says("templates use order --id prices")
+    assert here.says("templates use order --id prices") == transcribed("--id prices")
     sample = next(iter(here.client.templates.get("order")["samples"].values()))
     result = here.client.run(workflow_id="prices", inputs=sample.get("inputs"))
     assert (result.status, here.client.templates.origin("prices")["state"]) == ("completed", "current")
@@ -135,11 +136,10 @@ def test_an_answer_and_a_schedule_come_by_options_and_nothing_is_replaced_silent
 
 def test_without_a_terminal_all_that_lacks_is_told(here: Here) -> None:
     told = here.says("templates use orders-to-sheet", 1)
-    assert "templates add-packages built-in/orders-to-sheet" in told
-    assert "connections set shop --type postgres" in told
-    with pytest.raises(ApiError, match="no connection shop"):
+    assert told == transcribed("built-in/orders-to-sheet", "shop --type postgres")
+    with pytest.raises(ApiError, check=transcribed("shop")):
         here.client.templates.use("orders-to-sheet")
-    with pytest.raises(ApiError, match="needs answers: to"):
+    with pytest.raises(ApiError, check=transcribed()):
         here.client.templates.use("lookup")
 
 
@@ -222,7 +222,7 @@ def test_an_update_that_fails_a_sample_is_no_version_and_a_withdrawn_template_is
     for command in ("workflows list", "workflows show ending", "doctor"):
         done = run_cli(*command.split(), node=here.process)
         assert "withdrawn: It greets  [2Jthe wrong" in done.stdout + done.stderr
-    with pytest.raises(ApiError, match="is withdrawn"):
+    with pytest.raises(ApiError, check=transcribed()):
         here.client.templates.use("ending", workflow_id="other")
 
 
@@ -261,14 +261,14 @@ def test_the_wizard_shows_secrets_and_the_whole_schedule_and_outlives_a_refusal(
 
 
 @pytest.mark.parametrize(
-    ("step", "pins", "says"),
+    ("step", "pins"),
     [
-        ("postgres.query", {"thaiyyal-postgres": "99"}, "a catalogue is not believed"),
-        ("acme.x", {"acme": "1; reboot"}, "neither NAME nor NAME==VERSION"),
+        ("postgres.query", {"thaiyyal-postgres": "99"}),
+        ("acme.x", {"acme": "1; reboot"}),
     ],
 )
 def test_a_catalogue_brings_no_package_under_our_name_or_a_wrong_one(
-    here: Here, monkeypatch: pytest.MonkeyPatch, step: str, pins: dict[str, str], says: str
+    here: Here, monkeypatch: pytest.MonkeyPatch, step: str, pins: dict[str, str]
 ) -> None:
     workflow = chain({"id": "a", "type": step, "data": {}}, packages=pins)
     files = written({"x/workflow.json": workflow, "x/template.json": {"title": "X"}})
@@ -277,8 +277,8 @@ def test_a_catalogue_brings_no_package_under_our_name_or_a_wrong_one(
     with SyncClient(here.process.address, tenant=tenant) as client:
         client.catalogues.add("own", "flows", files=files)
     monkeypatch.setenv("THAIYYAL_TENANT", tenant)
-    assert f"THAIYYAL_TENANT={tenant} thaiyyal-node templates add-packages" in here.says("templates use x", 1)
-    assert says in here.says("templates add-packages x", 1)
+    assert here.says("templates use x", 1) == transcribed("THAIYYAL_TENANT=", tenant)
+    assert here.says("templates add-packages x", 1) == transcribed()
 
 
 def test_a_workflow_that_is_kept_in_a_file_is_updated_there(here: Here, tmp_path: Path) -> None:

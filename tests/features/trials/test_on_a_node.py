@@ -10,6 +10,7 @@ from tests.embedded_node import run_cli
 from tests.features.trials.conftest import Bench
 from tests.features.trials.drawings import drawing, post, problems
 from tests.ledger import Behaviour, Ledger
+from tests.transcripts import transcribed
 
 GET = ("http", {"url": "http://127.0.0.1:1/"})
 """Never runs: it is pinned, or missed."""
@@ -46,7 +47,7 @@ def test_big_values_are_opened_and_those_too_big_for_that_are_still_tried(bench:
     assert bench.evaluate(flow, "a", "input", execution=ran) == {"value": list(range(100)), "cut": True}
     error = bench.evaluate(flow, "b", "input[0]", execution=ran)["error"]
     assert error["missing"]
-    assert "too big" in error["message"]
+    assert error["message"] == transcribed()
     assert bench.trial(flow, "b", execution=ran)["results"] == {"b": 3000000}
 
 
@@ -54,7 +55,7 @@ def test_no_expression_holds_the_node_or_the_next_one(bench: Bench) -> None:
     slow = ("schema_validator", {"schema": {"pattern": "^(a+)+$"}})
     flow = drawing({"a": '"a".repeat(60) + "!"', "slow": slow, "b": "1"}, "a>slow>b")
     for text in ("range(1000).map(x => sum(range(1000000)))", "range(900).map(x => 'x'.repeat(4000000) + x)"):
-        assert "too much work" in bench.evaluate(flow, "a", text)["error"]["message"]
+        assert bench.evaluate(flow, "a", text)["error"]["message"] == transcribed()
     assert bench.look(flow, "b")["names"]["node"]["a"].endswith("!")
     assert bench.evaluate(flow, "b", "1 + 1")["value"] == 2
 
@@ -75,7 +76,7 @@ def test_bad_requests_are_told_what_is_wrong(bench: Bench) -> None:
     assert bench.look(flow, "a", inputs=[1])["code"] == "wrong_type"
     assert bench.look(flow, "a", execution="0" * 26)["code"] == "not_found"
     assert bench.trial(flow, None)["code"] == "missing_field"
-    assert bench.trial(flow, "aa")["detail"].endswith("has no step 'aa'; did you mean 'a'?")
+    assert bench.trial(flow, "aa")["detail"] == transcribed("'aa'", "'a'")
     assert bench.trial(flow, "a", up_to=True, to_end=True)["code"] == "invalid_value"
 
 
@@ -209,8 +210,8 @@ def test_a_step_in_loops_runs_for_the_one_item(bench: Bench) -> None:
     assert through["results"] == {"rows": [[1, 2], [3, 0, 5]], "rate": 10, "times": 50, "share": [2, 2, 1]}
     error = bench.trial(flow, "share", item=[1, 1])["error"]
     assert (error["node"], error["path"], error["place"]) == ("share", [1, 1], "inner[1].share[1]")
-    assert "has no item 7" in problems(bench.trial(flow, "share", item=[1, 7]))["inner"]
-    assert "has no item 7" in bench.trial(flow, "share", item=[1, 7], up_to=True)["error"]["message"]
+    assert problems(bench.trial(flow, "share", item=[1, 7]))["inner"] == transcribed("7")
+    assert bench.trial(flow, "share", item=[1, 7], up_to=True)["error"]["message"] == transcribed("7")
     assert bench.trial(flow, "inner")["results"]["inner"]["results"] == [[10, 0, 0], [5, 1, 0]]
 
     flow["nodes"][4] = {"id": "times", "type": "double", "data": {"by": 3}}
