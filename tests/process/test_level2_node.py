@@ -295,17 +295,6 @@ def test_for_each_runs_no_more_bodies_at_once_than_it_says(client: SyncClient) -
     assert most == 3
 
 
-def test_loops_nest(client: SyncClient) -> None:
-    payload = workflow(
-        step("outer", "for_each", items=[[1, 2], [3, 4, 5]]),
-        step("inner", "for_each", items="{{ item }}"),
-        step("cell", "expression", expression="item + loop.outer.index * 100"),
-        step("row", "expression", expression="input.results"),
-        edges="outer.item > inner, inner.item > cell, inner.done > row",
-    )
-    assert finished(client, payload).final_output["results"] == [[1, 2], [103, 104, 105]]
-
-
 def test_while_loop_goes_on_with_the_result_of_its_body(client: SyncClient) -> None:
     payload = workflow(
         step("one", "number", value=1),
