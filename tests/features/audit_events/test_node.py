@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster_process import Cluster
-from tests.embedded_node import run_cli
-from tests.node_process import NodeProcess, node
+from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.node_process import NodeProcess
 from tests.waiting import eventually
 
 
-def records(process: NodeProcess, action: str, count: int = 1) -> list[dict[str, Any]]:
+def records(process: EmbeddedNode | NodeProcess, action: str, count: int = 1) -> list[dict[str, Any]]:
     """Oldest first, once there are so many."""
 
     def look() -> Any:
@@ -29,7 +29,7 @@ def cluster_of(directory: Path) -> str:
 
 def test_settings_tokens_reads_and_a_restore_are_in_the_log(tmp_path: Path):
     data, backup = tmp_path / "data", tmp_path / "backup"
-    with node(data, "--allow-http") as process:
+    with embedded_node(data, "--allow-http") as process:
         body = {"name": "short", "role": "viewer", "tenant": "shop", "ttl_s": 1}
         token = process.request("POST", "/v1/access/tokens", body)
         (expired,) = records(process, "expireApiToken")
@@ -39,13 +39,13 @@ def test_settings_tokens_reads_and_a_restore_are_in_the_log(tmp_path: Path):
         assert [each["how"] for each in records(process, "useLogin")] == ["local"]
         assert len(records(process, "listAudit")) == 1
         process.stop()
-    with node(data) as process:
+    with embedded_node(data) as process:
         changed = records(process, "changeNodeSettings", len(first) + 1)[len(first) :]
         assert [each["about"] for each in changed] == ["worker.language.allow_http=default"]
         assert records(process, "listAudit")[1]["count"] >= 3, "told at the stop"
         assert run_cli("backup", str(backup), node=process).returncode == 0
     assert run_cli("restore", str(backup), "--data-dir", str(tmp_path / "new")).returncode == 0
-    with node(tmp_path / "new") as process:
+    with embedded_node(tmp_path / "new") as process:
         (restored,) = records(process, "restoreCluster")
         assert restored["target"] == f"{cluster_of(data)} after record {restored['number'] - 1}"
         assert restored["who"].startswith("local:")
@@ -53,7 +53,7 @@ def test_settings_tokens_reads_and_a_restore_are_in_the_log(tmp_path: Path):
 
 
 def test_each_node_tells_its_settings_and_a_recovered_cluster_where_it_comes_from(tmp_path: Path):
-    with closing(Cluster(tmp_path)) as cluster:
+    with closing(Cluster(tmp_path, options=("--slots", "1"))) as cluster:
         first = cluster.add("v0")
         cluster.add("v1")
         cluster.add("w0")
@@ -68,6 +68,6 @@ def test_each_node_tells_its_settings_and_a_recovered_cluster_where_it_comes_fro
         )
     before = cluster_of(first.data_dir)
     assert run_cli("recover", "--single", "--yes", "--data-dir", str(first.data_dir)).returncode == 0
-    with node(first.data_dir) as process:
+    with embedded_node(first.data_dir) as process:
         (recovered,) = records(process, "recoverCluster")
         assert recovered["target"] == f"{before} after record {recovered['number'] - 1}"

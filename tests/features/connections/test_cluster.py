@@ -227,7 +227,7 @@ def test_whoever_has_to_agree_sees_the_fields_without_the_secrets(voter, client,
 
 def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_secrets(tmp_path, echo):
     options = ("--slots", "1", "--allow-http")
-    with embedded_node(tmp_path / "old", *options) as old, old.client() as client:
+    with embedded_node(tmp_path / "old", *options) as old, old.client(attempts_max=1) as client:
         keep(client, "shop", echo)
         with pytest.raises(ApiError, check=transcribed()):
             client.connections.set("shop", {"token": "long-lived"})
