@@ -51,6 +51,13 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
         gate.touch()
         assert {client.wait(id).status for id in ids} == {"completed"}
 
+        eventually(
+            lambda: any(
+                each["name"] == "eu-west" and each["round_trips"]
+                for each in node.request("GET", "/v1/regions")["regions"]
+            ),
+            what="a measured round trip from the leader",
+        )
         far = client.run(chain(2, prefer=["us-east"]))
         assert far.waited_for_regions_s > 0
         assert re.search(r"\nwaited +\d\.\d+ s for other regions\n", run_cli("get", far.id, node=node).stdout)
