@@ -20,6 +20,7 @@ processes. Leases never expire, because a busy test can hold the GIL. Tests of l
 from __future__ import annotations
 
 import asyncio
+import gc
 import inspect
 import io
 import json
@@ -40,6 +41,8 @@ from typing import Any, Final
 from unittest.mock import patch
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
+
+from uvloop.loop import TCPTransport
 
 from cli.main import main
 from cli.start_options import node_settings, start_settings
@@ -320,6 +323,10 @@ def _loop_in_thread() -> Iterator[asyncio.AbstractEventLoop]:
     def run() -> None:
         with asyncio.Runner(loop_factory=lambda: loop):
             loop.run_forever()
+            # A node leaves a connection in its TLS handshake for the exit of its process to close.
+            for each in gc.get_referrers(loop):
+                if type(each) is TCPTransport:
+                    each.abort()
 
     thread = threading.Thread(target=run, name="embedded node", daemon=True)
     thread.start()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import json
 import logging
+import socket
 import threading
 import time
 from pathlib import Path
@@ -58,3 +59,11 @@ def test_a_fault_in_the_node_fails_the_test(tmp_path: Path) -> None:
         eventually(node._failure.done)
         with pytest.raises(PeerFailed):
             node.stop()
+
+
+def test_a_node_that_stops_closes_a_connection_in_its_tls_handshake(tmp_path: Path) -> None:
+    with socket.socket() as connection, embedded_node(tmp_path / "data") as node:
+        connection.connect(("127.0.0.1", int(node.peer.cluster_address.rpartition(":")[2])))
+        node.request("GET", "/v1/status")
+        node.stop()  # An unclosed connection would fail the test with a ResourceWarning.
+        assert connection.recv(1) == b""
