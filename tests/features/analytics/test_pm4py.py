@@ -1,6 +1,6 @@
 """PM4Py reads what we export, and finds in a log the variants that we do.
 
-Other people's logs are not in this repository. Those that pm4js ships are read where `make soak` has installed it; two are
+Other people's logs are not in this repository. Those that pm4js ships are read where `make soak` installs it; two are
 from life: receipt.xes, of a municipality's permits (Joos Buijs, CoSeLoG), and road traffic fines (Massimiliano de Leoni
 and Felix Mannhardt). THAIYYAL_BPI_2012 names the file of BPI Challenge 2012
 (doi:10.4121/uuid:3926db30-f712-4394-aebc-75976070e91f), which no registry has.
