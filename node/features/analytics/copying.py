@@ -13,7 +13,7 @@ import sqlite3
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from pathlib import Path
-from typing import Final, Literal
+from typing import IO, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -243,11 +243,26 @@ class Copying:
 async def chunks_of(path: Path) -> AsyncGenerator[bytes, None]:
     """Raises Unavailable."""
     try:
-        with await asyncio.to_thread(path.open, "rb") as file:
+        with await _open_file(path, "rb") as file:
             while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
                 yield chunk
     except OSError as error:
         raise Unavailable(f"{path.name} cannot be read: {error.strerror}") from error
+
+
+async def _open_file(path: Path, mode: Literal["rb", "wb"]) -> IO[bytes]:
+    """Open a file in a thread. Cancelling the caller does not stop the thread, so the file is closed afterwards."""
+
+    def close(opened: asyncio.Future[IO[bytes]]) -> None:
+        with contextlib.suppress(OSError):
+            opened.result().close()
+
+    opening: asyncio.Future[IO[bytes]] = asyncio.get_running_loop().run_in_executor(None, path.open, mode)
+    try:
+        return await asyncio.shield(opening)
+    except asyncio.CancelledError:
+        opening.add_done_callback(close)
+        raise
 
 
 async def _fetch(
@@ -255,7 +270,7 @@ async def _fetch(
 ) -> None:
     chunks = calls.stream(other, method, _encode(wanted))
     try:
-        with await asyncio.to_thread(path.open, "wb") as file:
+        with await _open_file(path, "wb") as file:
             async with asyncio.timeout(None) as silence:
                 silence.reschedule(asyncio.get_running_loop().time() + _CALL_S)
                 async for chunk in chunks:

@@ -1,14 +1,19 @@
-"""Tests how voters compare their tables while one of them has a damaged file."""
+"""Tests how voters compare their tables and send files."""
 
+import asyncio
+import io
 import math
+import threading
 from types import SimpleNamespace
 
 import msgspec
+import pytest
 
-from node.features.analytics.copying import Copying, Days
+from node.features.analytics.copying import Copying, Days, chunks_of
 from node.features.analytics.store import chores
 from node.features.analytics.store.coverage import Coverage, together
 from tests.features.analytics.keeper_rig import DAY_S, voter
+from tests.waiting import until
 
 
 class InProcessUpkeep:
@@ -75,3 +80,22 @@ async def test_damage_to_the_oldest_file_leaves_no_gap_on_a_voter_that_has_its_r
     assert gap.since < complete.since
     assert together(complete, [damaged]) == complete
     assert together(Coverage(math.inf), [damaged, complete]) == complete
+
+
+async def test_a_download_that_is_cancelled_while_its_file_opens_closes_the_file():
+    file, started, may_finish = io.BytesIO(b"rows"), threading.Event(), threading.Event()
+
+    def open_slowly(mode):
+        started.set()
+        may_finish.wait()
+        return file
+
+    download = asyncio.ensure_future(anext(chunks_of(SimpleNamespace(open=open_slowly))))
+    try:
+        await until(started.is_set)
+        download.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await download
+    finally:
+        may_finish.set()
+    await until(lambda: file.closed)
