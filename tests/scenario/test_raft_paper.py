@@ -311,6 +311,13 @@ def test_a_stale_leaders_entries_vanish() -> None:
     assert b"lost1" not in b"".join(entry.payload for entry in old.disk.view.entries)
 
 
+def test_a_conflicting_entry_is_replaced_even_by_one_of_an_earlier_term() -> None:
+    """The leader's log wins, whichever entry has the higher term (Raft paper, figure 8)."""
+    lab = Lab("abc", logs={"b": [1, 3]}, terms={"b": 3})
+    lab["b"].receive("a", Append(4, 1, 1, 0, 0, entries_of([1, 2, 4], lab.config)[1:]))
+    assert lab["b"].terms() == [1, 2, 4]
+
+
 def test_duplicated_and_reordered_appends_add_each_entry_once() -> None:
     """R10."""
     lab = Lab("abc")

@@ -12,6 +12,7 @@ from node.errors import Conflict
 from node.features.erasure import questions as q
 from node.features.erasure import state as c
 from node.features.erasure.held_payloads import find_payloads
+from node.features.erasure.obstacles import Looks
 from node.features.erasure.rows import ERASURES, SCRUBS
 from node.values.references import Manifest
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, in_office, waits
@@ -51,6 +52,18 @@ async def test_each_class_goes_at_its_time_and_the_row_with_its_history(office):
     assert all(office.opens(*needed, name="payment"))
 
 
+async def test_retention_starts_when_the_last_execution_that_uses_the_data_ends(office):
+    parent = await office.start(ANN)
+    child = office.ended(ANN, "child", feeds=(parent,))
+    await keep(office, "payment", 2)
+    office.wait(5 * DAY)
+    await office.end(parent)
+    await swept(office, 1.9)
+    assert office.opens(parent, child, name="payment") == [True, True]
+    await swept(office, 0.2)
+    assert office.opens(parent, child, name="payment") == [False, False]
+
+
 async def test_items_that_outlive_their_batch_have_its_times_also_beyond_the_history(office):
     *_, item = office.batch(ANN, BOB)
     await office.erase(ANN, shared=True)
@@ -86,6 +99,7 @@ async def test_a_hold_stops_an_erasure_and_lets_go(office, kind):
     await office.do(c.EndExecutions(TENANT, 1, [(held.hex(), held)]))
     assert held.hex() in office.state.executions
     await office.end(held)
+    assert not Looks(office.state).obstacles_of(held).let_erase(takes_shared=True)
     await office.do(c.EraseRows(TENANT, 1, [held, child]))
     assert (
         office.opens(held, child, other)

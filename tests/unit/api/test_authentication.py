@@ -46,6 +46,17 @@ async def test_a_token_of_the_cluster_is_a_login_of_when_it_was_made() -> None:
         assert login_at(grants) == login_at(grants, "acme") == NOW - 500
 
 
+async def test_a_cached_token_is_refused_once_it_expires() -> None:
+    secret, now = new_secret(), NOW
+    known = ApiToken(secret.id, secret.hash, "ci", "*", "admin", NOW - 500, NOW + 500)
+    authenticator = Authenticator(tokens=OneToken(known), wall=lambda: now)
+    shown = Shown(f"Bearer {secret.text}")
+    await authenticator.grants(shown)
+    now = known.expires_at
+    with pytest.raises(Unauthenticated):
+        await authenticator.grants(shown)
+
+
 async def test_the_nodes_own_user_logs_in_with_each_request(tmp_path: Path) -> None:
     credential = LocalCredential()
     credential.publish(tmp_path, url="http://127.0.0.1:1", host="127.0.0.1", port=1)

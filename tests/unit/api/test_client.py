@@ -127,6 +127,7 @@ async def test_a_longer_retry_after_than_the_budget_is_not_waited_for(served: Se
     async with Client(served.address, retry=QUICK) as client:
         with pytest.raises(ApiError):
             await client.start(NUMBER)
+    assert served.api.counters.by_route[("/v1/executions", 429)] == 1
 
 
 async def test_nobody_answers_is_unreachable() -> None:

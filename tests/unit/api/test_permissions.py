@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from node.caller import Caller
-from node.rights.permissions import BY_RULE, ROLES, RULES, Permission, permits, permitted
+from node.rights.permissions import BY_RULE, ROLES, RULES, Permission, permits, permitted, role_in
 
 
 def caller(role: str, *, everywhere: bool = False) -> Caller:
@@ -23,6 +23,12 @@ def test_every_permission_has_its_rule() -> None:
 def test_each_role_may_do_what_those_below_it_may_and_more(everywhere: bool) -> None:
     allowed = [set(permitted(caller(role, everywhere=everywhere))) for role in ROLES]
     assert all(lower < higher for lower, higher in itertools.pairwise(allowed))
+
+
+def test_a_global_role_does_not_make_a_higher_tenant_role_global() -> None:
+    roles = {"*": "viewer", "acme": "admin"}
+    assert role_in(roles, "acme") == ("admin", False)
+    assert role_in(roles, "other") == ("viewer", True)
 
 
 def test_an_admin_of_one_tenant_has_no_say_in_the_cluster() -> None:
