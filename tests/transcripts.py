@@ -61,6 +61,8 @@ _VOLATILE = [
     (r"(\b127\.\d+\.\d+\.\d+:|\blocalhost:|\[::1\]:|\bport )\d{4,5}\b", r"\1<port>"),
     (r"(?<![\d.:])\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?(?!\d)", "<time>"),
     (r"(?<![\w.])(\d+ ?(d|h|min|m) ?)*\d+(\.\d+)? ?(ns|µs|ms|s|min|h)\b", "<duration>"),
+    (r"\b\d+ d ago\b", "<duration> ago"),
+    (r"\buntil (tomorrow|<date>) <time>", "until <time>"),  # The CLI names the day only if it is not today.
     (r"(?<=\S) {3,}", "  "),  # The width of a column depends on the values in it.
 ]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ import pytest
 
 import node.features
 from node.features.api import Api
+from tests.transcripts import Transcribed, transcribed
 
 AddFolder = Callable[..., None]
 NOTES = Path(__file__).parent / "rooms" / "notes"
@@ -43,34 +43,34 @@ def add_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AddF
 @pytest.mark.parametrize(
     ("old", "new", "refusal"),
     [
-        ("/v1/notes/{name}", "/v1/kv/{name}", "kv and notes both have the route GET /v1/kv/{…}"),
-        ("getNote", "getValue", "kv and notes both have the operation getValue"),
-        ('"Note"', '"Value"', "kv and notes both have the schema Value"),
-        ("NoteBody", "KvBody", "kv and notes both have the body KvBody"),
-        ("Permission.READ", "None", "notes has a route without a permission: GET /v1/notes/{name}"),
+        ("/v1/notes/{name}", "/v1/kv/{name}", transcribed("kv", "notes", "GET /v1/kv/{…}")),
+        ("getNote", "getValue", transcribed("kv", "notes", "getValue")),
+        ('"Note"', '"Value"', transcribed("kv", "notes", "Value")),
+        ("NoteBody", "KvBody", transcribed("kv", "notes", "KvBody")),
+        ("Permission.READ", "None", transcribed("notes", "GET /v1/notes/{name}")),
     ],
 )
 def test_what_does_not_go_together_keeps_a_node_from_starting(
-    add_folder: AddFolder, old: str, new: str, refusal: str
+    add_folder: AddFolder, old: str, new: str, refusal: Transcribed
 ) -> None:
     add_folder(old, new)
-    with pytest.raises(ValueError, match=re.escape(refusal)):
+    with pytest.raises(ValueError, check=refusal):
         Api(Mock(facts=lambda: {"version": ""}))
 
 
 @pytest.mark.parametrize(
     ("old", "new", "refusal"),
     [
-        ("tag=1000", "tag=90", "kv and notes both have the command tag 90"),
-        ("tag=1000", "tag=1", "coordinator and notes both have the command tag 1"),
-        ('"notes", "tenant', '"kv", "tenant', "kv and notes both have the table kv"),
+        ("tag=1000", "tag=90", transcribed("kv", "notes", "90")),
+        ("tag=1000", "tag=1", transcribed("coordinator", "notes", "1")),
+        ('"notes", "tenant', '"kv", "tenant', transcribed("kv", "notes")),
     ],
 )
 def test_two_features_have_tables_and_tags_of_their_own(
-    add_folder: AddFolder, old: str, new: str, refusal: str
+    add_folder: AddFolder, old: str, new: str, refusal: Transcribed
 ) -> None:
     add_folder(old, new)
-    with pytest.raises(ValueError, match=re.escape(refusal)):
+    with pytest.raises(ValueError, check=refusal):
         node.features.schema()
 
 

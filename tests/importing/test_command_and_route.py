@@ -35,7 +35,8 @@ def importing(folder, text, *options, name="flow.yaml"):
 )
 def test_the_commands_of_the_report_lead_to_a_workflow_with_its_schedule(tmp_path, served, schedule):
     done = importing(tmp_path, WHOLE.replace("{cron: 0 2 * * *}", schedule))
-    assert (done.returncode, done.stdout) == (0, transcribed("1", "0"))
+    assert (done.returncode, done.stdout) == (0, transcribed())
+    assert [word for word in done.stdout.splitlines()[0].split() if word.isdigit()] == ["1", "1", "0"]
     commands = [shlex.split(line)[1:] for line in done.stdout.partition("Next\n")[2].splitlines()]
     assert [words[0] for words in commands] == ["workflows", "schedules"]
     for words in commands:

@@ -120,7 +120,7 @@ def test_two_edges_into_one_input_differ_only_for_nodes_that_see_all_items():
     nodes = [node("Start", "manualTrigger"), when_paid(), edit("x"), node("One", "limit")]
     made = imported(graph(nodes, ("Start", "Paid"), ("Paid", "Edit"), ("Paid", "Edit", 1), ("Edit", "One")))
     assert said(made, "Edit").verdict == "same"
-    assert "once for each edge" in said(made, "One").how
+    assert said(made, "One").how == transcribed()
 
 
 def test_a_wait_takes_its_time_only_when_there_are_items():

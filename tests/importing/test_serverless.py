@@ -99,7 +99,9 @@ def names_of_tasks(value, key=""):
 
 
 @pytest.mark.parametrize("path", examples(), ids=lambda path: path.stem)
-def test_the_report_of_an_example_has_each_of_its_constructs(path):
+def test_the_report_of_an_example_has_each_of_its_constructs(path, monkeypatch):
+    # Make the import fail on a step that does not load. Normally, such a step is replaced.
+    monkeypatch.setattr("workflow.importing.loading._ROUNDS_MAX", 0)
     parsed = read_source(path.read_text(), "yaml").value
     expected = Counter([*names_of_tasks(parsed), *parsed.keys() - {"document", "do", "use"}])
     for section in parsed.get("use", {}).values():
@@ -111,7 +113,6 @@ def test_the_report_of_an_example_has_each_of_its_constructs(path):
     for each in imported.constructs:
         assert bool(each.how) == (each.verdict != "same")
         assert set(each.steps) <= steps.keys()
-        assert "is refused" not in each.how
         if each.verdict == "not_carried_over" and each.kind != "setting":
             assert steps[each.steps[0]]["data"]["code"] == "not_carried_over"
             assert steps[each.steps[0]]["_source"]

@@ -21,6 +21,7 @@ from tests.importing.running import Ran, run
 from tests.importing.states_cases import CANNOT_RUN, RIGHT, Case, cases, public, recorded, stand_in
 from tests.importing.states_own import LAMBDA, OWN, choice, computing, jsonata, machine
 from tests.transcripts import transcribed
+from workflow.definition import LoadError
 from workflow.importing import states
 from workflow.importing.reading import read
 from workflow.importing.report import Imported, NotImportable, Tree
@@ -107,6 +108,11 @@ def test_every_state_of_every_valid_file_is_in_the_report_with_its_steps() -> No
         assert any(each.strip() for each in missing) == (name in CANNOT_RUN), name
 
 
+def is_unforeseen(error: NotImportable) -> bool:
+    """Return whether the importer crashed, or made a workflow that does not load."""
+    return error.__cause__ is not None or isinstance(error.__context__, LoadError)
+
+
 @needs_files
 def test_an_invalid_file_is_refused_with_a_reason_or_gives_a_workflow_that_loads() -> None:
     refused = {}
@@ -114,11 +120,11 @@ def test_an_invalid_file_is_refused_with_a_reason_or_gives_a_workflow_that_loads
         try:
             read(path.read_bytes(), path.name)
         except NotImportable as error:
-            refused[path.stem] = str(error)
-    assert not [why for why in refused.values() if "export it again" in why]
-    assert refused["invalid-unreachable-state"] == transcribed()
-    assert refused["invalid-parallel-ob-link"] == transcribed()
-    assert refused["invalid-next-with-end"] == transcribed()
+            refused[path.stem] = error
+    assert not [error for error in refused.values() if is_unforeseen(error)]
+    assert str(refused["invalid-unreachable-state"]) == transcribed()
+    assert str(refused["invalid-parallel-ob-link"]) == transcribed()
+    assert str(refused["invalid-next-with-end"]) == transcribed()
 
 
 def test_any_value_in_any_field_is_imported_or_refused_with_a_reason() -> None:
@@ -158,9 +164,9 @@ def test_any_value_in_any_field_is_imported_or_refused_with_a_reason() -> None:
         try:
             imported(definition)
         except NotImportable as error:
-            reasons.append(str(error))
+            reasons.append(error)
     assert reasons
-    assert not [why for why in reasons if "export it again" in why or "refused:" in why]
+    assert not [error for error in reasons if is_unforeseen(error)]
 
 
 @pytest.mark.parametrize(

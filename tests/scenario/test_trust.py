@@ -27,6 +27,7 @@ from node.identity.authority import Authority, make_key_and_csr
 from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_identity
 from node.identity.keeper import IdentityKeeper
 from tests.cluster_rig import Links, MemoryCalls
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 LIMITS = MembersLimits()
@@ -178,7 +179,7 @@ async def test_everybody_gets_the_new_ca_and_holds_its_key_before_the_old_one_go
         assert node.keeper.identity.ca_cert != before.ca_cert
         assert load_identity(node.keeper.data_dir) == node.keeper.identity
         assert load_ca_key(node.keeper.data_dir) is not None
-    with pytest.raises(Conflict, match="no CA is being replaced"):
+    with pytest.raises(Conflict, check=transcribed()):
         await log.nodes["a"].rotating.replace_ca(finish=True)
 
 

@@ -28,6 +28,10 @@ def test_volatile_values_are_replaced(tmp_path: Path) -> None:
     assert (
         normalize(text) == "<tmp>/a.json: 3 calls to 127.0.0.1:<port> took <duration> at <date> <time> (<id>)"
     )
+    assert normalize("3 d ago") == normalize("3 s ago")
+    assert {normalize(f"until {day}14:02") for day in ("", "tomorrow ", "Fri 2026-12-25 ")} == {
+        "until <time>"
+    }
 
 
 @pytest.mark.parametrize("message", [None, "", "\n", "The limit is 15 s."])

@@ -100,7 +100,7 @@ def test_a_gap_is_named_whatever_the_form_of_the_answer(capsys, as_json):
     tell_freshness("2026-12-30T11:59:58Z", [GAP], as_json=as_json)
     out, err = capsys.readouterr()
     assert out == ""
-    assert "from 2026-12-29T08:00:00Z to 2026-12-29T09:00:00Z may be missing: they left" in err
+    assert err.splitlines()[-1] == transcribed("2026-12-29T08:00:00Z", "2026-12-29T09:00:00Z")
 
 
 def test_doctor_says_nothing_of_tables_that_are_well_nor_of_a_voter_that_cannot_have_any():

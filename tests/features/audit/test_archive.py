@@ -27,6 +27,7 @@ from node.identity.identity import found_cluster
 from tests.features.audit.voters_rig import HOUR_S, Voters, voters
 from tests.node_process import ROOT
 from tests.time_authority import TimeAuthority
+from tests.transcripts import transcribed
 
 VERIFY = ROOT / "node" / "features" / "audit" / "enclosed" / "verify.py"
 
@@ -327,15 +328,15 @@ def test_an_archive_has_one_address_however_it_is_typed(typed, address):
 @pytest.mark.parametrize(
     ("typed", "said"),
     [
-        ("s3://AKIA:se/cret@acme/audit", "keys do not belong"),
-        ("s3:/acme", "s3://BUCKET"),
-        ("s3://store:9000/acme", "endpoint="),
-        ("https://acme.s3.amazonaws.com", "endpoint="),
-        ("s3://acme?key=1", "nothing else"),
-        ("s3://acme?endpoint=store", "begins with https"),
+        ("s3://AKIA:se/cret@acme/audit", transcribed()),
+        ("s3:/acme", transcribed("s3://BUCKET")),
+        ("s3://store:9000/acme", transcribed("endpoint=")),
+        ("https://acme.s3.amazonaws.com", transcribed("endpoint=")),
+        ("s3://acme?key=1", transcribed()),
+        ("s3://acme?endpoint=store", transcribed("https")),
     ],
 )
 def test_what_is_no_address_of_an_archive_is_refused_without_being_repeated(typed, said):
-    with pytest.raises(ValueError, match=said) as raised:
+    with pytest.raises(ValueError, check=said) as raised:
         address_of(typed)
     assert "cret" not in str(raised.value)

@@ -13,6 +13,7 @@ from node.features.audit_streams.source import Source
 from node.worker.settings import WorkerSettings
 from tests.features.audit_streams.receivers import web
 from tests.features.audit_streams.rig import leading
+from tests.transcripts import transcribed
 from workflow.steps.base import Settings
 
 NEXT_DOOR = WorkerSettings(language=Settings(allow_http=True, allow_localhost=True))
@@ -100,7 +101,7 @@ async def test_a_path_that_the_receiver_repeats_stays_out_of_the_problem_and_the
         async with leading(tmp_path) as leader:
             await leader.put(f"http://127.0.0.1:{receiver.port}/in/KEY1?key=KEY2")
             view = await leader.until(lambda view: view.state == "down")
-            assert view.problem == "it answers with status 404 (Cannot POST …, with …)"
+            assert view.problem == transcribed("404", "Cannot POST …, with …")
             assert "KEY" not in str([getattr(each, "error", "") for each in caplog.records])
 
 

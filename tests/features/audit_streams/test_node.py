@@ -104,19 +104,19 @@ def test_a_tenant_has_streams_of_its_own_records_which_only_it_and_the_operator_
 @pytest.mark.parametrize(
     ("name", "more", "said"),
     [
-        ("-x", {}, transcribed("name")),
-        ("x", {"to": "udp://127.0.0.1"}, transcribed("syslog+tls://")),
-        ("x", {"header_secret": "DB_PASSWORD"}, transcribed()),
+        ("-x", {}, transcribed("name:", "1", "64")),
+        ("x", {"to": "udp://127.0.0.1"}, transcribed("to:", "syslog+tls://")),
+        ("x", {"header_secret": "DB_PASSWORD"}, transcribed("AUDIT_")),
         ("x", {"header_secret": "AUDIT_NONE"}, transcribed("AUDIT_NONE")),
         ("x", {"header_secret": "AUDIT_X", "header": "Content-Length"}, transcribed()),
-        ("x", {"header_secret": "AUDIT_X", "to": "syslog+tls://127.0.0.1:1"}, transcribed()),
-        ("x", {"ca": "words"}, transcribed()),
+        ("x", {"header_secret": "AUDIT_X", "to": "syslog+tls://127.0.0.1:1"}, transcribed("syslog")),
+        ("x", {"ca": "words"}, transcribed("PEM")),
         (
             "x",
             {"ca": "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"},
-            transcribed(),
+            transcribed("PEM"),
         ),
-        ("x", {"certificate_secret": "AUDIT_X"}, transcribed()),
+        ("x", {"certificate_secret": "AUDIT_X"}, transcribed("PEM")),
     ],
 )
 def test_a_stream_that_could_not_work_is_refused_with_the_reason(served, name, more, said):
@@ -124,4 +124,4 @@ def test_a_stream_that_could_not_work_is_refused_with_the_reason(served, name, m
         client.set_secret("AUDIT_X", "no certificate")
         with pytest.raises(ApiError) as refused:
             client.audit.streams.put(name, **({"to": f"https://127.0.0.1:{free_port()}"} | more))
-        assert (refused.value.code, refused.value.detail) == ("invalid_value", said), refused.value
+        assert (refused.value.code, refused.value.detail) == ("invalid_value", said)

@@ -40,6 +40,7 @@ from raft.driver import Raft
 from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked, DirectoryLock
 from tests.forward_rig import engine_of
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig, raise_level
 from tests.waiting import until
@@ -406,7 +407,7 @@ async def test_a_restore_that_ends_in_the_middle_leaves_what_no_node_starts_on(
     monkeypatch.setattr(restoring, stage, killed)
     with pytest.raises(KeyboardInterrupt):
         restore_backup(backup[0], tmp_path / "b")
-    with pytest.raises(SettingsInvalid, match=r"restore from .* was not finished"):
+    with pytest.raises(SettingsInvalid, check=transcribed()):
         async with node(tmp_path / "b"):
             pass
     monkeypatch.undo()

@@ -139,10 +139,10 @@ async def test_a_tenant_has_a_bounded_number(holding):
 @pytest.mark.parametrize(
     ("when", "problem"),
     [
-        ("input.totl > 1", "totl"),
-        ("input.total", "must give true or false"),
-        ("range(0, 2000).map(a => range(0, 2000).map(b => b)) == []", "too much work"),
-        ("link('go') == ''", "none is to be had"),
+        ("input.totl > 1", transcribed("totl")),
+        ("input.total", transcribed()),
+        ("range(0, 2000).map(a => range(0, 2000).map(b => b)) == []", transcribed()),
+        ("link('go') == ''", transcribed()),
     ],
 )
 async def test_a_condition_without_an_answer_holds_nothing(holding, when, problem):
@@ -150,7 +150,7 @@ async def test_a_condition_without_an_answer_holds_nothing(holding, when, proble
     play.add("charge", when)
     await play.begin(total=1)
     assert play.x().status == "completed"
-    assert problem in play.problems()[0]
+    assert play.problems()[0] == problem
 
 
 async def test_a_condition_reads_earlier_results_and_variables_that_its_step_is_not_given(holding):
@@ -312,7 +312,7 @@ async def test_any_held_step_is_skipped(holding, held, given, sent):
     play.add(held)
     await play.begin()
     if held == "a":
-        assert "skip or continue a" in (await play.skip("send", 0)).message
+        assert (await play.skip("send", 0)).message == transcribed()
     await play.skip(held, given)
     assert (play.sent, play.results()[held], play.x().status) == (sent, given, "completed")
     assert [id for id, status in play.statuses().items() if status != "completed"] == [held]

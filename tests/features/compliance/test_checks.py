@@ -320,9 +320,7 @@ async def test_the_state_shows_an_earlier_master_key_and_a_ca_that_is_to_be_repl
     await leader.propose(SetTrust(Trust(1, authority=Ring(again=True))))
     day = await skips_on(leader, 1)
     found = (await gathered(leader, day)).look.findings
-    assert [case.what for case in found["one-master-key"].cases] == [
-        "secret left is under the master key 6f6c6421"
-    ]
+    assert [case.what for case in found["one-master-key"].cases] == [transcribed("left", "6f6c6421")]
     assert [case.what for case in found["trust-replaced"].cases] == [transcribed()]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import select
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -89,7 +90,8 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
     (tmp_path / "token").write_text("right-two\n")
     cli(worker, "set", "first", "-f", f"token=@{tmp_path}/token")
     cli(worker, "set", "first", "-f", 'headers={"X-Team": "shop"}')
-    assert "last error" not in cli(worker, "show", "first").output
+    assert not json.loads(cli(worker, "show", "first", "--json").output).get("last_error")
+    assert not re.search(r"\b401\b", cli(worker, "show", "first").output)
     assert cli(worker, "test", "first").exit_code == 0
     assert echo.logins[-1] == "Bearer right-two"
     assert "token_header" in cli(worker, "types", "http").output
@@ -132,7 +134,7 @@ def test_another_host_gets_neither_the_kept_secret_nor_the_allowance(client, ech
     keep(client, "moved", echo, token="kept-token")
     with echoing() as other:
         for call in (client.connections.set, client.connections.test):
-            with pytest.raises(ApiError, check=transcribed()):
+            with pytest.raises(ApiError, check=transcribed("fields.token")):
                 call("moved", {"base_url": other.url})
         client.connections.set("moved", {"base_url": other.url, "token": "mine-now"})
         assert {(each.allow, each.field) for each in client.connections.test("moved").nodes} == {

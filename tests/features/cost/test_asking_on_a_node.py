@@ -16,6 +16,7 @@ from node.errors import Conflict, Unavailable
 from node.features.access.leader import Admitting
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.level2_rig import level2
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.answers import ExecutionFailed
 from workflow.resources import GIB
@@ -137,7 +138,7 @@ def test_the_command_sets_shows_and_takes_away(node: EmbeddedNode) -> None:
     assert row("--memory", "none", "--share", "0.5") == ["shop", "9", "40", "0.5"]
     assert row("--none") == ["shop"]
     refused = run_cli("access", "quota", "shop", "--memory", "200", node=node)
-    assert (refused.returncode, "needs a unit" in refused.stderr) == (2, True)
+    assert (refused.returncode, refused.stderr) == (2, transcribed())
 
 
 async def test_below_feature_level_14_only_the_earlier_limits_are_set() -> None:

@@ -98,9 +98,10 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
 def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
     ann = Person(served, "lab")
     ann.do("POST", "/v1/executions", {"workflow": workflow("1"), "wait_s": 20})
-    assert "tenant lba has no budgets" in cost(served, "budgets lba")
-    assert "tenant lba has run nothing" in cost(served, "budget lba --month 10")
-    assert "has run nothing" not in cost(served, "budget lab --month 10")
+    assert cost(served, "budgets lba") == transcribed("lba")
+    warning = cost(served, "budget lba --month 10").splitlines()[-1]
+    assert warning == transcribed("lba")
+    assert warning.replace("lba", "lab") not in cost(served, "budget lab --month 10")
     ann.do("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})
     assert cost(served, "--tenant lab").startswith("lab\t(no id)\t0.400\t")
     monkeypatch.setenv("THAIYYAL_TENANT", "lab")
@@ -110,7 +111,7 @@ def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
 def test_a_workflow_to_notify_is_looked_for_in_the_budgets_tenant(served):
     assert refused(served, "PUT", f"{BUDGETS}/far:day", {"amount": "1", "notify": "x"})[1][
         "detail"
-    ] == transcribed("far")
+    ] == transcribed("notify", "far")
 
 
 def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):

@@ -38,14 +38,14 @@ def test_amounts_are_summed_by_name() -> None:
         ("m0", "1", transcribed()),
         ("m0", True, transcribed()),
         ("m0", None, transcribed()),
-        ("m0", -1, transcribed()),
-        ("m0", float("nan"), transcribed()),
-        ("m0", float("inf"), transcribed()),
-        ("m0", 10**400, transcribed()),
+        ("m0", -1, transcribed("0")),
+        ("m0", float("nan"), transcribed("0")),
+        ("m0", float("inf"), transcribed("0")),
+        ("m0", 10**400, transcribed("0")),
         ("m0", 1e15, transcribed()),
         ("m8", 1, transcribed()),
     ],
-    ids=lambda each: str(each)[:20],
+    ids=lambda each: None if callable(each) else str(each)[:20],
 )
 def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(
     name: Any, amount: Any, said: Transcribed

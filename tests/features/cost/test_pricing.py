@@ -11,6 +11,7 @@ from node.errors import RequestInvalid
 from node.features.cost.money import rounded
 from node.features.cost.pricing import Bill, portions
 from tests.features.cost.priced_rig import DAY, bill_of, prices, up, used
+from tests.transcripts import transcribed
 
 ONE_AN_HOUR = prices({"per_hour": "1", "parts": {"cpu": "0.6", "memory": "0.4"}})
 SPOT = {"class": "spot"}
@@ -135,20 +136,20 @@ def test_rounded_amounts_add_up_to_the_rounded_sum_and_none_is_off_by_a_whole_un
 @pytest.mark.parametrize(
     ("row", "says"),
     [
-        ({"per_hour": "-0.1"}, "per_hour: must be from 0 to 1000000"),
-        ({"per_hour": "1000000.01"}, "per_hour: must be from 0 to 1000000"),
-        ({"per_hour": "0,12"}, "per_hour: must be a decimal number"),
-        ({"per_hour": "NaN"}, "per_hour: must be a decimal number"),
-        ({"per_hour": "0.0000000000001"}, "may have 12 digits"),
-        ({"per_hour": "1", "parts": {"cpu": "0.6", "memory": "0.6"}}, "these add up to 1.2"),
-        ({"per_hour": "1", "parts": {}}, "these add up to 0"),
-        ({"per_hour": "1", "parts": {"slots": "1"}}, "'slots' is no part"),
-        ({"per_hour": "1", "valid_from": "01.12.2026"}, "valid_from: must be a day"),
-        ({"per_hour": "1", "labels": SPOT}, r"overlaps with nodes\[0\]"),
+        ({"per_hour": "-0.1"}, transcribed("per_hour", "0", "1000000")),
+        ({"per_hour": "1000000.01"}, transcribed("per_hour", "0", "1000000")),
+        ({"per_hour": "0,12"}, transcribed("per_hour")),
+        ({"per_hour": "NaN"}, transcribed("per_hour")),
+        ({"per_hour": "0.0000000000001"}, transcribed("12")),
+        ({"per_hour": "1", "parts": {"cpu": "0.6", "memory": "0.6"}}, transcribed("1.2")),
+        ({"per_hour": "1", "parts": {}}, transcribed("0")),
+        ({"per_hour": "1", "parts": {"slots": "1"}}, transcribed("slots")),
+        ({"per_hour": "1", "valid_from": "01.12.2026"}, transcribed("valid_from")),
+        ({"per_hour": "1", "labels": SPOT}, transcribed("nodes[0]")),
     ],
 )
 def test_a_bad_row_is_refused_with_its_place(row, says):
-    with pytest.raises(RequestInvalid, match=rf"^nodes\[1\].*{says}"):
+    with pytest.raises(RequestInvalid, match=r"^nodes\[1\]", check=says):
         prices({"per_hour": "1000000", "labels": SPOT}, row)
 
 

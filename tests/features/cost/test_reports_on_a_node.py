@@ -150,8 +150,8 @@ def test_whoever_works_in_one_tenant_gets_no_lines_of_the_others(served, monkeyp
 
 
 def test_a_tag_that_no_execution_has_is_named(served):
-    assert "has the tag 'taem'" in run_cli("cost", "--by", "tag:taem", node=served).stderr
-    assert "has the tag" not in run_cli("cost", "--by", "tag:team", node=served).stderr
+    assert "'taem'" in run_cli("cost", "--by", "tag:taem", node=served).stderr
+    assert "'team'" not in run_cli("cost", "--by", "tag:team", node=served).stderr
 
 
 def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(served, tmp_path):

@@ -189,21 +189,23 @@ ROOMS = [
 @pytest.mark.parametrize(
     ("written", "policy", "place", "said"),
     [
-        ({"memory": "12GiB"}, {}, "resources.memory", "needs 12 GiB; the largest node has 8 GiB"),
-        ({"cpu": 4}, {"labels": {"zone": "a"}}, "resources.cpu", "with zone=a has 2 processors"),
-        ({"gpu": 1}, {"queue": "big"}, "resources.gpu", "no node of the queue big has any"),
-        ({"gpus": 1}, {}, "resources.gpus", "did you mean 'gpu'?"),
-        ({"gpu": 1, "cpu": 4}, {}, "resources", "no one node has all of it"),
-        ({"gpu": 1, "memory_max": "8GiB"}, {}, "resources.memory_max", "that can take it has 4 GiB"),
-        ({}, {"labels": {"zone": "b"}}, "resources", "finds no node of the queue default with zone=b"),
-        ({"cpu": 16}, {"effect": "write"}, "resources.cpu", "keep off pre-emptible nodes"),
+        ({"memory": "12GiB"}, {}, "resources.memory", transcribed("12 GiB", "8 GiB")),
+        ({"cpu": 4}, {"labels": {"zone": "a"}}, "resources.cpu", transcribed("zone=a", "2")),
+        ({"gpu": 1}, {"queue": "big"}, "resources.gpu", transcribed("big")),
+        ({"gpus": 1}, {}, "resources.gpus", transcribed("'gpu'")),
+        ({"gpu": 1, "cpu": 4}, {}, "resources", transcribed()),
+        ({"gpu": 1, "memory_max": "8GiB"}, {}, "resources.memory_max", transcribed("4 GiB")),
+        ({}, {"labels": {"zone": "b"}}, "resources", transcribed("default", "zone=b")),
+        ({"cpu": 16}, {"effect": "write"}, "resources.cpu", transcribed()),
         ({"cpu": 16}, {"effect": "write", "labels": {"preemptible": "true"}}, "", ""),
         ({"cpu": 8, "memory": "8GiB"}, {"labels": {"prefer:zone": "a"}}, "", ""),
     ],
 )
-def test_a_step_that_no_member_could_take_is_told(written: Any, policy: Any, place: str, said: str) -> None:
+def test_a_step_that_no_member_could_take_is_told(
+    written: Any, policy: Any, place: str, said: Transcribed | str
+) -> None:
     found = list(too_big(plan_of(NUMBER, asking(written, SHOW, **policy)).control(), ROOMS))
-    assert [(step, at, said in text) for step, at, text in found] == ([("s1", place, True)] if place else [])
+    assert found == ([("s1", place, said)] if place else [])
 
 
 def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:

@@ -20,6 +20,7 @@ from node.features.decisions.questions import Agree, GetRequest, TakeUp
 from node.features.kv.api import put_value
 from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
+from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S
 
 RULES = """
@@ -85,7 +86,7 @@ async def test_a_call_is_void_when_what_stands_there_has_changed_meanwhile(node:
     assert (await ask(node, "root admins", "PUT", "/v1/kv/rate", {"value": 3}))[0] == 200
     _, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert decision["status"] == "void"
-    assert "PUT /v1/kv/rate) has changed since this was asked for" in decision["outcome"]
+    assert decision["outcome"] == transcribed("PUT /v1/kv/rate")
     assert (await ask(node, "root admins", "GET", "/v1/kv/rate"))[1]["value"] == 3
 
 
@@ -127,7 +128,7 @@ async def test_so_it_is_with_all_that_people_change_and_with_nothing_else(
     second = await do("art authors", *held)
     await do("root admins", "PUT", "/v1/kv/other", {"value": 1})
     void = await do("fay finance", "POST", f"/v1/decisions/{first['request']}/agree")
-    assert (void["status"], "has changed since" in void["outcome"]) == ("void", True)
+    assert (void["status"], void["outcome"]) == ("void", transcribed())
     done = await do("fay finance", "POST", f"/v1/decisions/{second['request']}/agree")
     assert done["status"] == "done", done["outcome"]
     assert done["request"]["path"] == held[1].format(id=id)
@@ -459,7 +460,7 @@ async def test_a_start_in_a_batch_says_how_it_can_wait(node: Deciding) -> None:
     status, answer = await ask(node, "art authors", "POST", "/v1/executions:batch", batch)
     problem = answer["executions"][0]["problem"]
     assert (status, problem["code"]) == (200, "agreement_needed")
-    assert problem["what_to_do"].startswith("Start it by itself")
+    assert problem["what_to_do"] == transcribed()
 
 
 async def test_a_login_is_as_fresh_as_it_was_when_somebody_asked(

@@ -12,6 +12,7 @@ from cli.main import main
 from tests.embedded_node import embedded_node
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_sealing import found_in_files
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
@@ -111,7 +112,7 @@ def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admi
         return not any(admin.get(f"/v1/executions?text={each['id']}")["executions"] for each in executions)
 
     are_gone()
-    assert "waits for the end of the hold a" in data(f"erase {bob} --why request --now", 7)
+    assert data(f"erase {bob} --why request --now", 7).splitlines()[-1] == transcribed("hold a")
     eventually(lambda: are_gone(other), what="retention", every_s=0.3)
     assert [admin.ended(each)["status"] for each in held] == ["completed"] * 3
     assert admin.inputs(held[0]) == {"email": "[personal, held]"}

@@ -61,7 +61,7 @@ def test_a_step_in_a_loop_means_the_event_before_it_began(admin, fork):
     forecast = admin.send("POST", fork, body | {"dry_run": True})
     assert forecast["lines"] == [
         transcribed("1", "discount[0]", "voucher"),
-        "runs discount[1], discount[2], each, total",
+        transcribed("discount[1], discount[2], each, total"),
     ]
     components = admin.get("/v1/openapi.json")["components"]
     jsonschema.validate(forecast, {"$ref": "#/components/schemas/ForkAnswer", "components": components})
@@ -104,15 +104,15 @@ def test_an_operator_takes_another_version_and_only_an_author_sends_a_definition
     [
         ({}, transcribed("missing_field")),
         ({"at": 0}, transcribed("invalid_value")),
-        ({"at": 1, "from_step": "each"}, transcribed()),
-        ({"at": 1, "path": [0]}, transcribed()),
-        ({"at": 1, "version": 1, "workflow": order()}, transcribed()),
-        ({"at": 999}, transcribed("404")),
-        ({"at": 1, "version": 9}, transcribed("404")),
+        ({"at": 1, "from_step": "each"}, transcribed("from_step")),
+        ({"at": 1, "path": [0]}, transcribed("from_step")),
+        ({"at": 1, "version": 1, "workflow": order()}, transcribed("version", "workflow")),
+        ({"at": 999}, transcribed("404", "1")),
+        ({"at": 1, "version": 9}, lambda error: "404" in str(error)),  # Other tests add versions.
         ({"at": 1, "workflow": order("1 +")}, transcribed("422")),
-        ({"at": 9, "results": {"discount": 1}}, transcribed("409", "discount", "discount[0]")),
+        ({"at": 9, "results": {"discount": 1}}, transcribed("409", "discount[0]")),
         ({"at": 9, "results": {"nobody[0]": 1}}, transcribed("409", "nobody")),
-        ({"from_step": "discount"}, transcribed("409", "each")),
+        ({"from_step": "discount"}, transcribed("409", "each", "path")),
         ({"from_step": "discount", "path": [7]}, transcribed("409", "discount[7]")),
     ],
 )

@@ -167,7 +167,7 @@ def test_a_token_for_documents_runs_the_file_that_was_put_however_it_is_saved(
     Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-16"))
     put = command("access", "documents", "put", "one.graphql", "windows.graphql")
     assert (put.status, put.out) == (0, f"{ID}  one.graphql\n{ID}  windows.graphql\n")
-    assert put.err.startswith("windows.graphql: its id is not what sha256sum says")
+    assert put.err == transcribed("windows.graphql", "sha256sum")
     assert f"{ID}\t" in command("access", "documents", "list").out
     assert command("access", "documents", "show", ID.removeprefix("sha256:")).out == TEXT
 
@@ -192,11 +192,11 @@ def test_no_file_is_kept_when_one_has_a_problem(command: Command) -> None:
     before = command("access", "documents", "list", "--json").out
     ran = command("access", "documents", "put", "good.graphql", "typo.graphql", "empty.graphql")
     typo, empty, last = ran.err.splitlines()
-    assert (ran.status, ran.out, typo[:18], empty[:26]) == (
+    assert (ran.status, ran.out, typo[:18], empty) == (
         1,
         "",
         "typo.graphql:3:3: ",
-        "empty.graphql: it is empty",
+        transcribed("empty.graphql: "),
     )
     assert last == transcribed("2", "3")
     checked = command("access", "documents", "put", "good.graphql", "--dry-run", "--json")

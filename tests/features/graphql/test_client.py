@@ -113,7 +113,7 @@ def test_a_token_for_documents_runs_those_that_are_kept_and_nothing_else(
 
 
 def test_a_mutation_is_never_sent_as_a_stream(client: SyncClient) -> None:
-    with pytest.raises(ValueError, check=transcribed()):
+    with pytest.raises(ValueError, check=transcribed("mutation")):
         next(client.subscribe(START))
     with pytest.raises(ApiError, match="method_not_allowed"):
         next(client.subscribe(document_id=client.access.put_document(START).id))

@@ -18,6 +18,7 @@ from tests.cluster_process import running_cluster
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.marks_rig import options, person, register, run, step
 from tests.process.test_sealing import found_in_files
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
@@ -79,7 +80,7 @@ def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: EmbeddedNode
     paths.append(f"/v1/executions/{ids[0]}/questions/boss")
     before = [served.request("GET", path) for path in paths]
     with served.client() as client:
-        with pytest.raises(ApiError, match="nothing is marked"):
+        with pytest.raises(ApiError, check=transcribed()):
             client.marks.reseal("all")
         client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
         assert client.marks.reseal("all", dry_run=True).sealed == 3

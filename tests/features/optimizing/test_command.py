@@ -64,7 +64,7 @@ async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig,
         [
             "#  CHANGE                    PROMISES (90 %)  EVIDENCE",
             "1  a: policy.timeout_s -> 4  -0.5 s           seen",
-            "     costs: 3 % more calls to the service that it asks",
+            transcribed("3 %"),
             "2  b: policy.timeout_s -> 4  -0.5 s           seen",
         ],
     )
@@ -90,11 +90,11 @@ async def test_an_empty_list_says_why(rig, typed):
 
 async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig, typed, monkeypatch):
     await rig.run(1)
-    for findings, says in ((Findings(is_cut=True), "in its time"), (Findings(has_raised=True), "has failed")):
+    for findings in (Findings(is_cut=True), Findings(has_raised=True)):
         monkeypatch.setattr(FindSuggestions, "answer", lambda *_, findings=findings: findings)
         rig.wait(100)
         err = (await typed(rig.node, "order"))[2]
-        assert (err, says in err, "nothing to suggest" in err) == (transcribed(), True, False)
+        assert err == transcribed()
 
 
 async def test_tables_that_are_behind_are_not_taken_for_a_workflow_without_faults(rig, typed):

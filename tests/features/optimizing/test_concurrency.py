@@ -99,7 +99,7 @@ def test_where_executions_overlap_it_is_their_calls_together_that_the_service_ha
     seldom = served(flat, bursts(40, [1] * 16 + [4]), items=8, of_loop=2)
     [found] = seldom.found("concurrency", looping(2, method="POST"))
     assert found.title == "each: max_concurrency 2 -> 8"
-    assert "more than 8 calls at once were never seen" in found.evidence.text
+    assert found.evidence.text == transcribed("8")
     assert "writes" in found.needs_person
 
 
@@ -178,5 +178,5 @@ def test_the_limit_of_a_step_goes_beyond_what_it_has_let_be_seen_only_with_a_per
     [found] = served(flat, arrivals, slots=3).found("concurrency", limited(3))
     assert found.title == "call: concurrency 3 -> 6"
     assert "never seen" in found.needs_person
-    assert found.evidence.text.endswith("more than 3 calls at once were never seen")
+    assert found.evidence.text == transcribed("3")
     assert found.promise.low <= p95(served(flat, arrivals, slots=6, seed=2)) <= found.promise.high

@@ -189,8 +189,7 @@ def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said
     real_s = p95_on([(at / 2, ran_s) for at, ran_s in jobs_of(800, 7)], 2)
     assert twice.prediction.p95_s.low <= real_s <= twice.prediction.p95_s.high
     assert real_s > 1.2 * twice.recorded.p95_s
-    assert "not keep up" not in twice.text
-    assert "not keep up" in too_high.text
+    assert ["not keep up" in each.text for each in (twice, too_high)] == [False, True]
 
 
 def test_more_arrivals_keep_bursts_in_their_moments_and_even_ones_even():

@@ -93,11 +93,11 @@ def test_at_level_1_a_cure_of_another_step_of_the_task_counts():
     payload = flow(
         step("n", "number", value=1), step("notify", policy={"retry": {"max_attempts": 4}}), language=1
     )
-    assert len(history.found("retries", payload)) == 1
+    [hopeless_code] = history.found("retries", payload)
     history.add(
         ("n", 0.0, {"status": "retried", "error_code": "bad"}), ("n", 0.0), ("notify", 0.1, {"attempt": 2})
     )
-    assert not any("do not retry" in each.title for each in history.found("retries", payload))
+    assert hopeless_code.title not in [each.title for each in history.found("retries", payload)]
 
 
 def test_waits_that_are_shorter_than_the_fault_are_lengthened_and_the_promise_comes_true():

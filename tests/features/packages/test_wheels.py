@@ -88,15 +88,15 @@ def test_extras_and_markers_are_followed_and_the_node_itself_is_never_needed(tmp
 @pytest.mark.parametrize(
     ("has", "said"),
     [
-        ({"name": "other"}, "acme needs lib>=1, which is not among the wheels"),
-        ({"version": "0.9"}, "acme needs lib>=1, and the wheels have 0.9"),
-        ({"python": ">=3.12"}, "lib 1.0.0 needs Python >=3.12, not 3.11.1"),
-        ({"tag": NEW.tags[0]}, f"lib 1.0.0 has no build for {OLD.name}"),
+        ({"name": "other"}, transcribed("acme", "lib>=1")),
+        ({"version": "0.9"}, transcribed("acme", "lib>=1", "0.9")),
+        ({"python": ">=3.12"}, transcribed("lib 1.0.0", ">=3.12", "3.11.1")),
+        ({"tag": NEW.tags[0]}, transcribed("lib 1.0.0", OLD.name)),
     ],
 )
 def test_what_is_missing_is_named(tmp_path, has, said):
     wheels = [wheel(make_wheel(tmp_path, "acme", requires=["lib>=1"])), wheel(library(tmp_path, **has))]
-    with pytest.raises(NoBuild, match=said):
+    with pytest.raises(NoBuild, check=said):
         choose("acme", wheels, OLD)
 
 
@@ -104,7 +104,7 @@ def test_wheels_for_a_new_machine_change_nothing_for_the_others(tmp_path):
     own = wheel(make_wheel(tmp_path, "acme", requires=["lib"]))
     first = [own, wheel(library(tmp_path, tag=OLD.tags[0]))]
     both = Machines([(OLD, ["n1"]), (NEW, ["n2"])], [])
-    with pytest.raises(RequestInvalid, match=r"cannot run on n2: .* no build .* --partial"):
+    with pytest.raises(RequestInvalid, check=transcribed("n2", "--partial")):
         for_machines(own, (), first, both, needed=None)
     kept = for_machines(own, (), first, both, needed={"n1"})
     more = for_machines(own, kept, [own, wheel(library(tmp_path, version="2"), OLD, NEW)], both, needed=None)

@@ -176,7 +176,7 @@ def test_the_rule_for_a_folder_is_told_with_the_offer_that_it_needs():
 
 def test_a_step_that_was_sent_along_is_told_that_a_registered_workflow_has_its_own_rights():
     assert to_change(StepName("shop", "", "s"), "connect", "db:1", Verdict("no")) == transcribed()
-    assert "run it by its id" not in to_change(StepName("shop", "w", "s"), "connect", "db:1", Verdict("no"))
+    assert to_change(StepName("shop", "w", "s"), "connect", "db:1", Verdict("no")) == transcribed()
 
 
 def test_a_secret_is_found_in_a_host_in_small_letters_and_in_its_disguises():

@@ -211,7 +211,7 @@ async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_erro
 async def test_it_is_refused_at_once_with_the_reason(tmp_path):
     async with world_of(tmp_path) as world:
         for for_s in (9.9, 3601, -1, math.nan, math.inf):
-            with pytest.raises(RequestInvalid, match="a drill lasts 10 s to 60 min"):
+            with pytest.raises(RequestInvalid, check=transcribed("10 s", "60 min")):
                 await world.drill("eu", for_s)
         with pytest.raises(NotFound, check=transcribed("mars", "ap, eu, us")):
             await world.drill("mars")

@@ -134,7 +134,7 @@ async def test_a_drained_region_that_is_stopped_is_not_called_lost() -> None:
     drain = DrainView("us-east", True, NOW, "ann", True)
     found = await view(down("us-east"), changed(SEEN, drains=[drain]), WITHOUT_US)
     assert lines.status_line(found) == transcribed("· us-east")
-    assert "us-east is away: none of its nodes is up" in lines.remarks(found)
+    assert "\n".join(lines.remarks(found)) == transcribed("us-east")
 
 
 async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:

@@ -14,6 +14,7 @@ from node.errors import Unavailable
 from node.features.regions.drills.silent import Listener
 from node.features.regions.drills.words import Heard, Quiet, Word
 from node.links import LinkClass
+from tests.transcripts import transcribed
 from tests.unit.links.rig import ends, mesh
 from tests.waiting import until
 
@@ -65,7 +66,7 @@ async def test_links_to_others_go_unanswered_until_they_time_out_and_those_insid
         assert a.mesh.send("b", LinkClass.TASK, b"inside")
         await until(lambda: "is silent for a drill of eu" in far.status("a").last_error)
         assert [heard[2][:13] for heard in far.heard] == ["no answer for"]
-        with pytest.raises(Unavailable, match="this node is silent for a drill of eu"):
+        with pytest.raises(Unavailable, check=transcribed("eu")):
             await a.mesh.wait_up("far", LinkClass.TASK, timeout_s=0.05)
         assert (a.frames, far.frames, b.frames) == ([], [], [("a", b"inside")])
         a.mesh.keep_among(None)
@@ -132,7 +133,7 @@ async def test_a_silent_node_takes_the_word_of_voters_only_and_none_that_makes_n
                 await leader.tell("a", word)
         assert not a.reason
         assert msgspec.msgpack.decode(await leader.tell("a", encode(silent(term=5))), type=Heard).is_silent
-        assert a.reason == "is silent for a drill of eu"
+        assert a.reason == transcribed("eu")
         await leader.tell("a", encode(Word(1, "eu", 5, "speak")))
         assert not a.reason
     finally:

@@ -174,7 +174,7 @@ async def test_rules_are_listed_with_what_they_are_about_and_with_what_may_surpr
     assert ["there are no walls" in note for note in found["notes"]] == [True]
     text = 'forbid (principal, action == Action::"secret", resource == Secret::"db");'
     _, planned = await ask(node, ADA, "POST", "/v1/access/rules:plan", {"text": text})
-    assert ["no rule permits `secret`" in note for note in planned["notes"]] == [True]
+    assert planned["notes"] == [transcribed("secret")]
 
 
 async def test_a_name_that_no_workflow_or_step_has_is_noted(node):

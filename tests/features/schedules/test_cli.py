@@ -19,7 +19,7 @@ from cli.main import commands as cli
 from node.features.schedules import state as commands
 from node.features.schedules.rows import PLACES, Line
 from tests.features.schedules.conftest import Office
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command, Result
 from thaiyyal.client import Client
 from thaiyyal.schedules import Decision, DueTime, Schedule
@@ -80,27 +80,27 @@ async def test_a_file_may_be_yaml_as_editors_save_it(schedules: Command, tmp_pat
     path.write_text('# each night\nworkflow: report\nwhen: {cron: "0 2 * * *"}\n', encoding="utf-16")
     status, out, err = await schedules("put", "nightly", str(path))
     assert (status, out.splitlines()[0]) == (0, "Tue 2027-01-05 02:00")
-    assert "these times are UTC" in err
+    assert err == transcribed("UTC")
 
 
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        ('{\n "workflow": "report",\n "whenn": {}}', "s.json:3:11: whenn: is not a field here; did you mean `when`?"),
-        ('{"workflow": "report", "when": {"cron": "0 0 2 * * *"}}', 'of another tool: write "0 2 * * *"'),
-        ({**NIGHTLY, "workflow": "reprot"}, "workflows register FILE --id reprot"),
-        ({**NIGHTLY, "calendar": "office"}, "calendars put office --open MON-FRI"),
-        ({**NIGHTLY, "after": ["import"]}, "schedules list"),
-        ({"nodes": [], "edges": []}, "is a workflow, not a schedule"),
+        ('{\n "workflow": "report",\n "whenn": {}}', transcribed('s.json:3:11: whenn', '`when`')),
+        ('{"workflow": "report", "when": {"cron": "0 0 2 * * *"}}', transcribed('"0 2 * * *"')),
+        ({**NIGHTLY, "workflow": "reprot"}, transcribed("workflows register FILE --id reprot")),
+        ({**NIGHTLY, "calendar": "office"}, transcribed("calendars put office --open MON-FRI")),
+        ({**NIGHTLY, "after": ["import"]}, transcribed("schedules list")),
+        ({"nodes": [], "edges": []}, transcribed()),
     ],
 )  # fmt: skip
 async def test_what_is_refused_says_where_and_what_to_do(
-    schedules: Command, tmp_path: Path, content: Any, said: str
+    schedules: Command, tmp_path: Path, content: Any, said: Transcribed
 ) -> None:
     status, out, err = await schedules("put", "nightly", written(tmp_path / "s.json", content))
     assert status != 0
     assert out == ""
-    assert said in err
+    assert err == said
 
 
 async def test_put_takes_a_file_or_options_and_not_both(schedules: Command, tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ async def test_next_marks_clock_changes_closed_and_moved_days(
     found = dict(line.split("\t") for line in out.splitlines())
     assert found["Fri 2027-03-26 02:30"] == "skipped: Good Friday"
     assert found["Sat 2027-03-27 02:30"] == ""
-    assert "02:30 does not exist on this day" in found["Sun 2027-03-28 03:00"]
+    assert found["Sun 2027-03-28 03:00"] == transcribed("02:30")
     assert list(found)[-1] == "Mon 2027-03-29 02:30"
 
 
@@ -167,9 +167,9 @@ def test_a_due_time_after_a_clock_change_says_so() -> None:
     ]  # fmt: skip
     assert [detail for _, detail in due_rows(dues)] == [
         "",
-        "the clocks have gone forward 1 h",
-        "starts at 08:02:36",
-        "moved to 2027-05-03 08:00: 1 May",
+        transcribed("1 h"),
+        transcribed("08:02:36"),
+        transcribed("2027-05-03 08:00", "1 May"),
     ]
 
 
@@ -202,16 +202,14 @@ def test_the_start_of_a_moved_due_time_is_when_it_was_moved_to() -> None:
 
 async def test_show_says_why_a_schedule_cannot_start_any_more(office: Office, schedules: Command) -> None:
     await schedules("put", "a", "--workflow", "report", "--cron", "0 2 * * *")
-    assert "cannot start" not in (await schedules("show", "a")).err
+    assert (await schedules("show", "a")).err == transcribed()
     workflow = {"inputs": {"day": {"type": "string", "required": True}}, "nodes": [], "edges": []}
     async with Client(office.address) as client:
         await client.register_workflow(workflow, workflow_id="report")
-    assert (
-        "it cannot start: report needs inputs that are not given: day" in (await schedules("show", "a")).err
-    )
+    assert (await schedules("show", "a")).err == transcribed("report", "day")
     async with office.served.http.delete("/v1/workflows/report") as response:
         assert response.status == 204
-    assert "it cannot start: no workflow 'report' is registered" in (await schedules("show", "a")).err
+    assert (await schedules("show", "a")).err == transcribed("'report'")
 
 
 async def test_the_shell_completes_names(office: Office, schedules: Command, calendars: Command) -> None:
@@ -239,7 +237,7 @@ async def test_the_shell_completes_names(office: Office, schedules: Command, cal
 async def test_the_log_has_a_line_for_equal_decisions_in_a_row(office: Office, schedules: Command) -> None:
     await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     _, out, err = await schedules("log", "nightly")
-    assert (out, "it was not due yet; next: Tue 2027-01-05 02:00" in err) == ("", True)
+    assert (out, err) == ("", transcribed("Tue 2027-01-05 02:00"))
     _, _, err = await schedules("pause", "nightly", "--reason", "stocktaking")
     assert "schedules resume nightly" in err
     assert "paused" in (await schedules("list")).out
@@ -266,7 +264,7 @@ async def test_the_log_goes_on_by_pages_and_tells_how_to_make_up_for_the_last_on
         )
         moment += 86_400.0
     _, out, err = await schedules("log", "nightly", "--limit", "1")
-    assert out == "Mon 2027-01-04 02:00\tmissed\tno node could start it in time\n"
+    assert out == transcribed("Mon 2027-01-04 02:00\tmissed\t")
     assert "schedules run nightly --time 2027-01-04T02:00" in err
     again = err.partition("more: ")[2].split()
     _, out, _ = await schedules(*again[again.index("log") : again.index("--node")], *again[-2:])
@@ -296,7 +294,7 @@ def test_a_run_that_waits_and_lets_others_be_skipped_is_named() -> None:
     skipped = Decision("skipped", "2027-01-04T02:01:00Z", reason="execution e1 is still under way")
     run = Decision("started", "2027-01-04T02:00:00Z", execution_id="e1")
     schedule = Schedule("a", {}, "", 1, "", "", (), None, None, None, 0, (), waiting=1, at_risk="")
-    assert ways_out(schedule, [skipped, run]) == ["what it waits for: thaiyyal-node why e1"]
+    assert ways_out(schedule, [skipped, run]) == [transcribed("thaiyyal-node why e1")]
     assert ways_out(replace(schedule, waiting=0), [skipped, run]) == []
 
 
@@ -356,17 +354,17 @@ async def test_import_tells_of_each_line_what_became_of_it(schedules: Command, t
     status, out, err = await schedules("import", *options, "--dry-run")
     assert out.splitlines() == [
         "3\treport\tnew\tnext: Tue 2027-01-05 02:00",
-        "4\t\tleft\tstarts no workflow",
-        "5\treprot\trefused\tno workflow 'reprot' is registered",
+        transcribed("4\t\tleft\t"),
+        transcribed("5\treprot\trefused\t", "'reprot'"),
     ]
-    assert (status, "workflows register FILE --id reprot" in err) == (1, True)
-    assert "delete line 3 from cron" in err, "line 5 is no schedule, and stays"
+    # Line 5 was refused, so only line 3 may be deleted from the crontab.
+    assert (status, err) == (1, transcribed("workflows register FILE --id reprot", "line 3"))
     assert (await schedules("show", "report")).status == 4, "a dry run has made it"
     await schedules("import", *options)
     definition = json.loads((await schedules("show", "report")).out)
     assert definition == {
         "workflow": "report", "when": {"cron": "0 2 * * *", "zone": "Europe/Berlin"}, "inputs": {"n": 5}}  # fmt: skip
-    assert "\tas it is\t" in (await schedules("import", *options)).out
+    assert (await schedules("import", *options)).out == transcribed()
 
 
 async def test_import_replaces_another_schedule_only_when_it_is_asked_to(
@@ -391,7 +389,7 @@ async def test_import_counts_each_line_that_starts_a_workflow_and_would_go_on_do
         "import", written(tmp_path / "crontab", "\n".join(lines)), "--zone", "Europe/Berlin"
     )
     assert "delete lines 1, 3 from cron" in err
-    assert (status, "1 of 2 lines that run workflows are no schedules" in err) == (1, True)
+    assert (status, err) == (1, transcribed("1", "2"))
 
 
 # ---- backfills --------------------------------------------------------------------------------------------------
@@ -457,7 +455,7 @@ async def test_a_calendar_is_made_of_options_and_shows_its_closed_days(
     )
     status, out, err = await calendars("put", "office", "--open", "MON-FRI", "--closed", closed[0])
     assert (status, out) == (0, f"{days[0]:%a %F}\tfair\n")
-    assert "office is open MON-FRI, closed days are known until" in err
+    assert err == transcribed("office", "MON-FRI")
     await calendars("put", "office", "--add", "--closed", closed[1], "--closed", closed[2])
     _, out, _ = await calendars("show", "office")
     assert out.splitlines() == [
@@ -518,10 +516,10 @@ async def test_doctor_warns_before_a_calendar_ends_that_schedules_go_by(
 ) -> None:
     end = datetime.now().astimezone().date() + timedelta(days=50)
     await calendars("put", "office", "--open", "MON-FRI", "--until", str(end))
-    assert "closed days" not in (await command("doctor", "--node", office.address)).out
+    assert str(end) not in (await command("doctor", "--node", office.address)).out
     await schedules("put", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
     _, out, _ = await command("doctor", "--node", office.address)
-    assert f"office: known until {end} only (schedules: nightly)" in out
+    assert [line for line in out.splitlines() if str(end) in line] == [transcribed("office", "nightly")]
     assert "thaiyyal-node calendars put office" in out
 
 

@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime
 import pytest
 
 from tests.features.schedules.conftest import Office
+from tests.transcripts import transcribed
 from thaiyyal import ApiError, Client, SyncClient
 from thaiyyal.schedules import DueTime
 
@@ -43,7 +44,7 @@ async def test_due_times_are_told_with_what_is_odd_about_them(office: Office) ->
         assert first == DueTime("2027-01-05T02:30:00+01:00")
         assert [due.closed for due in others] == ["Epiphany", ""]
         last = (await client.schedules.next("nightly", until=datetime(2027, 3, 28, 12, tzinfo=UTC)))[-1]
-        assert "02:30 does not exist on this day" in last.note
+        assert last.note == transcribed("02:30")
         assert len(await client.schedules.next("nightly", limit=3)) == 3
         seen = await client.schedules.preview({"cron": "0 2 * * *"}, calendar="office", count=3)
         assert [(due.time, due.closed) for due in seen][1] == ("2027-01-06T02:00:00Z", "Epiphany")

@@ -161,7 +161,7 @@ def result(cluster: Cluster, id: str) -> Any:
         ({"answer": "yes"}, "when.answer", transcribed()),
         ({"path": "/orders"}, "when.path", transcribed("hook")),
         ({"zone": "Mars"}, "when.zone", transcribed()),
-        ({"secret": "A"}, "when.secret", transcribed()),
+        ({"secret": "A"}, "when.secret", transcribed("signed")),
         ({"signed": "gitub", "secret": "A"}, "when.signed", transcribed("github, stripe, slack")),
         ({"signed": {"header": "X Token"}, "secret": "A"}, "when.signed", transcribed()),
         ({"signed": "github", "secret": "no name"}, "when.secret", transcribed()),
@@ -186,7 +186,7 @@ def test_a_signed_hook_has_a_secret_such_as_its_sender_makes(cluster: Cluster) -
 
     assert refusal("github") == transcribed("hook_new_orders")
     ask(cluster, "PUT", "/v1/secrets/hook_new_orders", {"value": "no Base64"})
-    assert refusal("standard-webhooks") == transcribed()
+    assert refusal("standard-webhooks") == transcribed("whsec_")
 
 
 # ---- what senders send ---------------------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from tests.embedded_node import run_cli
 from tests.features.secrets.rig import STEPS, ended, hurried, link, start, waits
 from tests.transcripts import transcribed
 from tests.waiting import eventually
+from thaiyyal.client import ApiError
 
 PROGRAM = """#!/bin/sh
 cd "$(dirname "$0")"
@@ -122,7 +123,7 @@ def test_one_name_is_one_secret_whether_it_is_kept_or_linked(served):
 
     with served.client() as client:
         client.set_secret("both", "is-kept")
-        with pytest.raises(Exception, match="there is no link 'both'"):
+        with pytest.raises(ApiError, check=transcribed("both")):
             client.unlink_secret("both")
         assert run_cli("secret", "link", "both", "file:db/password", node=served).returncode == 0
         assert (places(), read(served, "{{ secrets.both }}")) == (["file:db/password"], "of-the-database")

@@ -123,7 +123,7 @@ def test_no_two_steps_have_the_same_name_and_each_is_a_spiffe_id():
     assert all(str(SpiffeId(id)) == id and id.count("/") == 5 for id in ids)
     assert max(len(common_name(who)) for who in steps) == 64
     assert spiffe_id("domain", StepName("shop", "", "pay_out-2")) == "spiffe://domain/shop/inline/pay_out-2"
-    with pytest.raises(RequestInvalid, match="give the step a shorter id"):
+    with pytest.raises(RequestInvalid, check=transcribed()):
         spiffe_id("domain", StepName("shop", "refund", "ä" * 400))
 
 

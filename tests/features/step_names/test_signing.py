@@ -89,7 +89,7 @@ async def test_a_node_gets_only_the_names_of_what_it_runs_for_the_audiences_that
 
         leader.rig.workers.finish(leader.rig.workers.seen[0], done(PLAN, 0))
         await settle()
-        with pytest.raises(StepRefused, match="does not run this attempt"):
+        with pytest.raises(StepRefused, check=transcribed()):
             await leader.sign()
 
 

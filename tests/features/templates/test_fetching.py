@@ -20,7 +20,7 @@ from node.features.templates.messages import CONTENTS, FOLDER, Admitted, Fetched
 from node.worker.proxies import NO_PROXIES
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, Server, files_of, serving
 from tests.ssh_keys import Key
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from workflow.steps.base import Settings
 from workflow.templates import index
 from workflow.templates.index import INDEX, NAMESPACE, SIGNATURE, CatalogueRefused
@@ -111,13 +111,13 @@ def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig:
         "http"
     )
     rig.keeper.write({SIGNATURE: own.sign(content, namespace="thaiyyal-workflow").encode()})
-    assert "is for something else" in rig.why("http")
+    assert rig.why("http") == transcribed()
     rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-16")})
     assert isinstance(rig.fetch("http"), Fetched)
     (rig.keeper.folder / SIGNATURE).unlink()
-    assert "it is not signed" in rig.why("http")
+    assert rig.why("http") == transcribed()
     (rig.keeper.folder / INDEX).unlink()
-    assert "there is no catalogue.json" in rig.why("folder")
+    assert rig.why("folder") == transcribed("catalogue.json")
 
 
 def test_an_old_number_the_same_one_with_other_content_and_another_catalogue_are_refused(rig: Rig):
@@ -199,21 +199,18 @@ def test_links_and_submodules_are_not_followed(rig: Rig):
 @pytest.mark.parametrize(
     ("paths", "why"),
     [
-        *(
-            ([path], "is no path of a catalogue")
-            for path in ("../a", "a/../../b", "/a/b", "a\\b/c", "a/.git", "a")
-        ),
-        (["a/README.md", "a/readme.md"], "differ only in case"),
-        (["orders/a", "Orders/b"], "differ only in case"),
-        (["packages/more/a.whl"], "put it directly there"),
-        ([f"t{number}/a" for number in range(10_001)], "templates_max"),
+        *(([path], transcribed()) for path in ("../a", "a/../../b", "/a/b", "a\\b/c", "a/.git", "a")),
+        (["a/README.md", "a/readme.md"], transcribed()),
+        (["orders/a", "Orders/b"], transcribed()),
+        (["packages/more/a.whl"], transcribed()),
+        ([f"t{number}/a" for number in range(10_001)], transcribed("templates_max")),
     ],
 )
 def test_a_signed_index_with_such_paths_is_refused_before_any_is_asked_for(
-    rig: Rig, paths: list[str], why: str
+    rig: Rig, paths: list[str], why: Transcribed
 ):
     rig.sign_index(files=dict.fromkeys(paths, "0" * 64))
-    assert why in rig.why("http", kind="http")
+    assert rig.why("http", kind="http") == why
     assert [path.rpartition("/")[2] for path, _ in rig.server.asked] == [INDEX, SIGNATURE]
 
 

@@ -13,7 +13,7 @@ from node.features.packages.wheel_files import read_wheel
 from node.sampling.local import run_sample
 from packages import build
 from tests.features.templates.to_be_used import chain, greeting, setting, template_of, values_of
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from workflow.templates.needs import OWN_SYSTEMS, NeededConnection, Needs, needs_of
 from workflow.templates.parameters import (
     AnswersInvalid,
@@ -103,17 +103,17 @@ def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(ste
 @pytest.mark.parametrize(
     ("parameter", "says"),
     [
-        ({"at": "words.values.nothing"}, "nothing stands at"),
-        ({"at": ["words.values.word", "words.values"]}, "overlaps"),
-        ({"at": "words" + ".values" * 40}, "levels deep"),
-        ({"at": []}, "`at` must be"),
-        ({"at": ["words.values", "words.values.word"]}, "overlaps"),
-        ({"at": "inputs.who", "default": "x"}, "take `default` out"),
-        ({"at": "inputs.who", "anyOf": [{"$ref": "https://example.com/a.json"}]}, "nothing is fetched"),
+        ({"at": "words.values.nothing"}, transcribed()),
+        ({"at": ["words.values.word", "words.values"]}, transcribed()),
+        ({"at": "words" + ".values" * 40}, transcribed()),
+        ({"at": []}, transcribed("`at`")),
+        ({"at": ["words.values", "words.values.word"]}, transcribed()),
+        ({"at": "inputs.who", "default": "x"}, transcribed("default")),
+        ({"at": "inputs.who", "anyOf": [{"$ref": "https://example.com/a.json"}]}, transcribed()),
     ],
 )
-def test_a_wrong_parameter_is_refused_with_its_name(parameter: Any, says: str) -> None:
-    with pytest.raises(TemplateInvalid, match=f"parameter x: .*{says}"):
+def test_a_wrong_parameter_is_refused_with_its_name(parameter: Any, says: Transcribed) -> None:
+    with pytest.raises(TemplateInvalid, match=r"\bx: ", check=says):
         parameters_of(having(x=parameter))
 
 

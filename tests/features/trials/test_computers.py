@@ -14,6 +14,7 @@ from node.features.trials import background
 from node.features.trials.background import Computers, jobs_max, jobs_of_caller_max
 from node.features.trials.messages import Answered, Job, RunOutline, Want
 from tests.features.trials.drawings import drawing
+from tests.transcripts import transcribed
 
 FLOW = json.dumps(drawing({"a": "1", "b": "2"}, "a>b")).encode()
 
@@ -55,7 +56,7 @@ async def test_the_next_expression_is_computed_when_the_process_has_been_killed(
     assert await editors.value("input + 1") == 2
     editors.started[0].kill()
     assert await editors.value("input + 2") == 3
-    with pytest.raises(Unavailable, match="the process that computed this has ended; ask again"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await editors.value("input", RunOutline("0" * 26, {"a": "expression"}, True))
     assert await editors.value("input + 3") == 4
 
@@ -68,7 +69,7 @@ async def test_more_expressions_at_once_than_are_allowed_are_refused_and_the_oth
     assert found.count(7) == jobs_max
     refused = [(each.http_status, each.limit, each.message) for each in found if isinstance(each, Overloaded)]
     assert refused == [
-        (429, "jobs_of_caller_max", "32 expressions of yours wait to be computed at this node; ask again in a moment"),
-        (429, "jobs_max", "64 expressions wait to be computed at this node; ask again in a moment"),
+        (429, "jobs_of_caller_max", transcribed('32')),
+        (429, "jobs_max", transcribed('64')),
     ]  # fmt: skip
     assert (await editors.value("8"), len(editors.started)) == (8, background.processes_max)

@@ -20,7 +20,9 @@ from tests.features.trials.conftest import Bench
 from tests.features.trials.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
 from tests.ledger import Ledger
 from tests.node_process import ROOT
+from tests.transcripts import transcribed
 from thaiyyal import SyncClient
+from thaiyyal.client import ApiError
 from workflow.trials.samples import read_sample
 from workflow.trials.sampling import on_sample
 
@@ -75,12 +77,12 @@ def test_big_values_are_compared_whole(bench: Bench) -> None:
 def test_what_does_not_fit_is_refused_and_others_have_no_verdict(bench: Bench) -> None:
     problem = tried(bench, ORDERS, {"results": {"raed": 1}})
     assert (problem["status"], problem["code"]) == (422, "sample_invalid")
-    assert "did you mean 'read'?" in problem["problems"][0]["message"]
+    assert problem["problems"][0]["message"] == transcribed("'read'")
     assert tried(bench, ORDERS, [])["code"] == "wrong_type"
     assert tried(bench, flow(step("s", "http")), {})["problems"][0]["path"] == "nodes[0].data.url"
     tags = {"trial": "*", "sample": "-"}
     other = bench.post("executions", workflow=flow(step("n", "number", value=1)), tags=tags, wait_s=30)
-    with SyncClient(bench.node.address) as client, pytest.raises(Exception, match="no trial on a sample"):
+    with SyncClient(bench.node.address) as client, pytest.raises(ApiError, check=transcribed()):
         client.trials.verdict(other["id"])
 
 

@@ -140,7 +140,7 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
         private + keys["rsa"].public + signature,
     ):
         for text_of in (key_text, signature_text):
-            with pytest.raises(ValueError, match=r"private key, and was not sent|this is no") as error:
+            with pytest.raises(ValueError, check=transcribed()) as error:
                 text_of(given)
             assert not any(line in str(error.value) for line in lines)
     with pytest.raises(ValueError, check=transcribed()):

@@ -64,9 +64,7 @@ async def test_a_fork_from_where_it_failed_has_the_variables_and_the_counter() -
 async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer, reader, name) -> None:
     async with level2(level=UNRECORDED) as it:
         done = await it.end((await it.start(row(TEN, writer, reader))).id)
-        with pytest.raises(
-            Conflict, match=f"step last reads {name} as step first has left it.*fork from first"
-        ):
+        with pytest.raises(Conflict, check=transcribed("last", name, "first")):
             await it.engine.operate(done.id, Fork(FORK, "last"))
         await it.engine.operate(done.id, Fork(FORK, "first"))
         assert output(await it.end(FORK)) == output(done)

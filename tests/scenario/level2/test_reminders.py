@@ -242,7 +242,7 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
         payload = asks(approvers=["ann", "group:finance"], needed=2, not_starter=True)
         id = await waiting(it, payload, by=Caller("jwt:sue", "default", "operator", "jwt"))
         await send(it, id, NAME, YES, BOB)
-        with pytest.raises(Conflict, match="has decided already"):
+        with pytest.raises(Conflict, check=transcribed()):
             await say(it, id, BOB, HANDED_ON, to="eve")
         for to, why in (
             ("group:all", "is a group"),
@@ -253,7 +253,7 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
             with pytest.raises(RequestInvalid, match=why):
                 await say(it, id, FINANCE, HANDED_ON, to=to)
         await say(it, id, ANN, HANDED_ON, to="eve")
-        with pytest.raises(RequestInvalid, match="is asked already"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await say(it, id, FINANCE, HANDED_ON, to="eve")
         await say(it, id, EVE, HANDED_ON, to="ann")
         assert [(await question(it, id, who))["may_answer"] for who in (ANN, EVE)] == [True, False]

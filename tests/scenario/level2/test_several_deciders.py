@@ -11,7 +11,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.operations import Fork, Retry, Skip
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.rights import Grant
-from node.errors import Conflict, Overloaded, RequestInvalid
+from node.errors import Conflict, Overloaded, RequestInvalid, Unavailable
 from node.features.links.questions import FindLinked
 from node.features.rules.state import PutGrant
 from tests.level2_rig import Level2, level2, output, results
@@ -129,7 +129,7 @@ async def test_who_has_started_an_execution_skips_no_approval_that_keeps_them_ou
     skip = Skip("boss", (), codec.encode({**YES, "path": "approved"}))
     async with level2() as it:
         id = await waiting(it, {"nodes": [node("boss", "approval", not_starter=True)]}, by=SUE)
-        with acting_as(SUE), pytest.raises(RequestInvalid, match="jwt:sue has started the execution"):
+        with acting_as(SUE), pytest.raises(RequestInvalid, check=transcribed("jwt:sue")):
             await it.engine.operate(id, skip)
         with acting_as(Caller("jwt:tom", "default", "operator", "jwt")):
             await it.engine.operate(id, skip)
@@ -208,7 +208,7 @@ async def test_items_of_a_loop_are_each_decided_by_several() -> None:
         await until(lambda: open_now() == [3, 3])
         for _ in range(2):
             await send(it, view.id, NAME, YES, ANN)
-        with pytest.raises(Conflict, match="has decided already"):
+        with pytest.raises(Conflict, check=transcribed()):
             await send(it, view.id, NAME, YES, ANN)
         for _ in range(2):
             await send(it, view.id, NAME, YES, BOB)
@@ -377,9 +377,7 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
 async def test_an_earlier_release_never_gets_to_decide_it_alone(data: dict[str, Any]) -> None:
     async with level2(level=4) as it:
         for attempt in (it.start(asks(**data)), it.register("ask", {"language": 2} | asks(**data))):
-            with pytest.raises(
-                Exception, match=r"an approval has `needed` or `not_starter`; .* feature level 5"
-            ):
+            with pytest.raises((Conflict, Unavailable), check=transcribed("needed", "not_starter", "5")):
                 await attempt
         id = await waiting(it, asks(needed=1, not_starter=False), by=ANN)
         await send(it, id, NAME, YES, ANN)

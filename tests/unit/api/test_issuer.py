@@ -62,7 +62,7 @@ async def test_a_token_with_the_nonce_of_another_login_is_not_taken() -> None:
         if nonce == asked["nonce"]:
             assert (await finish).grants.subject == "jwt:anna"
         else:
-            with pytest.raises(ApiError, match="the nonce is that of another login"):
+            with pytest.raises(ApiError, check=transcribed("nonce")):
                 await finish
 
 

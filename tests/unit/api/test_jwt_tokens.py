@@ -238,7 +238,7 @@ async def test_a_key_serves_its_algorithm_or_all_of_its_type(
     if is_good:
         assert (await issuer.tokens(token(algorithm=algorithm))).subject == "jwt:anna"
     else:
-        with pytest.raises(Unauthenticated, match=f"does not publish for {algorithm}"):
+        with pytest.raises(Unauthenticated, check=transcribed(algorithm)):
             await issuer.tokens(token(algorithm=algorithm))
 
 

@@ -12,6 +12,7 @@ from node.coordinator.state.asked import WAITING
 from node.errors import NotFound, RequestInvalid
 from node.features.links import answering
 from node.features.links.form import Filled, Stored
+from tests.transcripts import transcribed
 
 
 @pytest.mark.parametrize("is_browser", [True, False])
@@ -52,5 +53,5 @@ async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
         fault = "is not kept any more, and has to be chosen again"
         assert await answering.answer(call, view) == (["new"], {"old": fault})
     else:
-        with pytest.raises(ApiError, match="old is not kept any more"):
+        with pytest.raises(ApiError, check=transcribed("old")):
             await answering.answer(call, view)

@@ -26,6 +26,7 @@ from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.marked import flow, step
+from tests.transcripts import transcribed
 from tests.unit.bundles.stepping import step_through
 from thaiyyal import StepFailed
 from workflow import codec
@@ -321,10 +322,8 @@ def test_children_beyond_the_bound_are_left_out_the_deepest_first_and_it_says_wh
     monkeypatch.setattr(making, "executions_max", 3)
     some = Cluster(real, forbidden=[ids[1]]).export()
     assert [*some.sources] == [ids[0], ids[2], ids[5]]
-    assert ["may not read" in some.left_out[ids[1]], "executions_max" in some.left_out[ids[6]]] == [
-        True,
-        True,
-    ]
+    assert some.left_out[ids[1]] == transcribed()
+    assert "executions_max" in some.left_out[ids[6]]
     assert "intranet" not in json.dumps(some.language.settings)
     step_through(some)
 

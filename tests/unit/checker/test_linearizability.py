@@ -12,6 +12,8 @@ from checker.models import IMPOSSIBLE, CasRegister, KvAppend, Model, MultiRegist
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.transcripts import transcribed
+
 
 def events(*rows: tuple[Any, ...]) -> list[Operation]:
     """Rows: (process, type, f, value[, key or error])."""
@@ -225,7 +227,7 @@ def test_what_is_not_a_history_is_refused_with_the_line(lines: list[str], text: 
 
 @pytest.mark.parametrize("model", [REGISTER, KvAppend(), MultiRegister(), Mutex()])
 def test_an_operation_that_a_model_does_not_have_is_refused(model: Model) -> None:
-    with pytest.raises(HistoryInvalid, match="has no operation 'explode'"):
+    with pytest.raises(HistoryInvalid, check=transcribed("explode")):
         check(events((1, "invoke", "explode", 1), (1, "ok", "explode", 1)), model)
 
 

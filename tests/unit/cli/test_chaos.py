@@ -10,6 +10,7 @@ import pytest
 
 from cli.chaos.load import Asked, Operation, disorder, gap_s, judge, slowest_s
 from cli.chaos.network import Network
+from tests.transcripts import Transcribed, transcribed
 
 
 def test_each_kind_of_loss_is_named() -> None:
@@ -31,18 +32,17 @@ def test_each_kind_of_loss_is_named() -> None:
     [
         ([(0, 1, 5, True), (2, 3, 5, False), (4, 5, 6, True)], ""),
         ([(0, 9, 6, True), (1, 2, 5, False), (3, 4, 6, False)], ""),  # at once: any order will do
-        ([(0, 1, 5, True), (2, 3, 4, False)], "a read saw revision 4 after revision 5"),
-        ([(0, 1, 5, True), (2, 3, 5, True)], "two changes have revision 5"),
-        ([(0, 1, 5, False), (2, 3, 5, True)], "a change got revision 5 after revision 5"),
-        ([(0, 1, 7, True), (0, 1, 6, True), (2, 3, 6, False)], "a read saw revision 6 after revision 7"),
+        ([(0, 1, 5, True), (2, 3, 4, False)], transcribed("4", "5")),
+        ([(0, 1, 5, True), (2, 3, 5, True)], transcribed("5")),
+        ([(0, 1, 5, False), (2, 3, 5, True)], transcribed("5")),
+        ([(0, 1, 7, True), (0, 1, 6, True), (2, 3, 6, False)], transcribed("6", "7")),
     ],
 )
 def test_answers_that_fit_no_order_are_found(
-    operations: list[tuple[float, float, int, bool]], words: str
+    operations: list[tuple[float, float, int, bool]], words: Transcribed | str
 ) -> None:
     found = disorder([Operation(*operation) for operation in operations])
-    assert found.startswith(words)
-    assert bool(found) == bool(words)
+    assert found == words
 
 
 def test_an_outage_is_as_long_as_work_asked_for_in_it_takes() -> None:

@@ -206,7 +206,7 @@ def test_the_same_line_is_one_schedule_and_others_of_a_workflow_get_a_number(rea
     night, noon = f"0 2 * * * {RUN}", f"0 12 * * * {RUN}"
     crontab = read(night, night, noon, night)
     assert [(each.name, each.line) for each in crontab.schedules] == [("report", 1), ("report-2", 3)]
-    assert "line 4 says the same as line 1" in crontab.notes
+    assert "\n".join(crontab.notes) == transcribed("4", "1")
 
 
 def test_what_changes_with_the_move_is_told(read: Read) -> None:

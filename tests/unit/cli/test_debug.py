@@ -60,7 +60,7 @@ def test_a_line_is_a_command_by_its_first_word_and_else_an_expression(line: str,
     "line", ["next + 1", "back 0", "next ²", "next " + "9" * 5000, "goto", "origin", "out > 3"]
 )
 def test_a_misused_command_says_how_it_is_evaluated_instead(line: str) -> None:
-    with pytest.raises(CannotDo, match=r"say `.*`; if this is an expression: print "):
+    with pytest.raises(CannotDo, check=transcribed("print")):
         order_of(line)
 
 

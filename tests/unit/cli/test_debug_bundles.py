@@ -86,14 +86,14 @@ async def test_one_event_is_shown_for_people_and_for_programs(debug, incident):
 @pytest.mark.parametrize(
     ("line", "status", "said"),
     [
-        ("fork", 1, "fork needs a cluster"),
-        ("continue", 1, "continue needs a cluster"),
-        ("1 + * 2", 4, "  1 + * 2\n      ^"),
+        ("fork", 1, transcribed("fork")),
+        ("continue", 1, transcribed("continue")),
+        ("1 + * 2", 4, transcribed("  1 + * 2\n      ^")),
     ],
 )
 async def test_what_cannot_be_done_with_a_file_is_told(debug, incident, line, status, said):
     ended = await debug(incident, lines=[line])
-    assert (ended.status, said in ended.err) == (status, True), ended.err
+    assert (ended.status, ended.err) == (status, said)
 
 
 async def test_stand_ins_masks_missing_children_and_edits_are_told(debug, incident, bundle):
@@ -112,8 +112,7 @@ async def test_stand_ins_masks_missing_children_and_edits_are_told(debug, incide
     status, out, err = await debug(incident, "--json", lines=["inputs.a", "into ship"])
     answer = json.loads(out)
     assert (status, answer["stand_ins"], answer["masked"]) == (4, True, ["[payment]"])
-    assert err == transcribed("node.price", "recording.json")
-    assert f"Error: execution {child} is not in this bundle: it is kept no longer" in err
+    assert err == transcribed("node.price", "recording.json", child, lacking.left_out[child])
 
 
 async def test_no_text_of_a_file_steers_the_terminal(debug, incident):

@@ -106,7 +106,7 @@ async def test_a_change_is_seen_and_agreed_to(asked_by: As, file: str) -> None:
 async def test_what_is_refused_or_taken_back_is_not_done(asked_by: As, file: str) -> None:
     request = await held(asked_by, file)
     status, _, err = await asked_by("art/authors", "decisions", "agree", request)
-    assert (status, "nobody agrees to their own call" in err) == (4, True)
+    assert (status, err) == (4, transcribed())
     status, _, err = await asked_by("art/authors", "decisions", "wait", request, "--timeout", "0.01")
     assert (status, f"{request} still waits" in err) == (7, True)
     status, _, err = await asked_by("fay/finance", "decisions", "refuse", request, "--comment", "too much")
@@ -131,7 +131,7 @@ async def test_what_is_urgent_is_done_where_the_rule_permits_it(asked_by: As, fi
     assert (refused.status, "@urgent" in refused.err) == (4, True)
     request = await held(asked_by, file, "wages")
     status, _, err = await asked_by("art/authors", "decisions", "urgent", request, "--why", "INC-812")
-    assert (status, f"{request}: done, and needs the agreement of 1 of finance, until " in err) == (0, True)
+    assert (status, err) == (0, transcribed(request, "1 of finance"))
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
 
 
@@ -143,11 +143,11 @@ async def test_an_approval_is_decided_by_the_name_in_the_list(node: Deciding, as
     _, out, _ = await asked_by("ann/operators", "decisions")
     lines = [line.split("\t") for line in out.splitlines()]
     assert [(line[0], line[1]) for line in lines] == [
-        (f"{id}/boss", 'an execution: approval "boss", 2 have to agree') for id in reversed(ids)
+        (f"{id}/boss", transcribed("boss", "2")) for id in reversed(ids)
     ]
     assert (await asked_by("ann/operators", "decisions", "show", lines[1][0])).out.startswith(ids[0])
     status, _, err = await asked_by("ann/operators", "decisions", "agree", lines[1][0])
-    assert (status, err) == (0, f"{ids[0]}/boss: approved, and waits for more decisions\n")
+    assert (status, err) == (0, transcribed(f"{ids[0]}/boss", "approved"))
     status, _, err = await asked_by(
         "bob/operators", "decisions", "refuse", f"{ids[1]}/boss", "--comment", "no"
     )
@@ -162,8 +162,7 @@ async def test_of_several_changes_those_that_wait_hold_up_no_other(node: Decidin
         payout = (await root.start(workflow_id="payout")).id
     status, out, err = await asked_by("ann/operators", "cancel", payout, other)
     assert (status, out.split()[0]) == (7, other)
-    assert f"{payout}: payout waits for 1 of finance: rq-" in err
-    assert "1 of 2 wait for others" in err
+    assert err == transcribed(f"{payout}: payout", "1 of finance", "rq-", "1 of 2")
 
 
 def test_times_are_told_as_people_say_them() -> None:
@@ -245,7 +244,7 @@ async def test_a_command_that_waits_prints_what_it_always_does(
     assert (status, out) == (0, "payout version 2\n")
     status, out, err = await while_fay(node, "refuse", asked_by("art/authors", *register))
     assert (status, out) == (1, "")
-    assert err.endswith("Error: rq-2 was not done: refused by jwt:fay: so [2J\n")
+    assert err == transcribed("rq-2", "jwt:fay", "so [2J\n")
 
 
 async def test_several_changes_wait_together(node: Deciding, asked_by: As) -> None:
@@ -272,11 +271,11 @@ async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: As, file:
     register = ("art/authors", "workflows", "register", file)
     status, out, err = await asked_by(*register, "--id", "wages", "--urgent", "INC-812")
     assert (status, out) == (0, "wages version 1\n")
-    assert err.startswith("rq-1: done, and needs the agreement of 1 of finance, until ")
-    assert (await asked_by("fay/finance", "decisions")).out.endswith("\tyou (done as urgent)\n")
+    assert err == transcribed("rq-1", "1 of finance")
+    assert (await asked_by("fay/finance", "decisions")).out.rpartition("\t")[2] == transcribed()
     assert '"expression": "3"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
     status, _, err = await asked_by(*register, "--urgent", "INC-812")
-    assert (status, err.startswith("it cannot go ahead: "), "decisions wait rq-2" in err) == (7, True, True)
+    assert (status, err) == (7, transcribed("decisions wait rq-2"))
     for reason in (" ", "--wait", "x" * 1001):
         assert (await asked_by(*register, "--urgent", reason)).status == 2
 
@@ -351,7 +350,7 @@ async def test_each_line_of_a_crontab_waits_by_itself(node: Deciding, asked_by: 
     await put_rule(node, 'principal, action == Action::"workflows:write", resource')
     status, out, err = await asked_by("art/authors", "schedules", "import", str(file), "--zone", "UTC")
     assert (status, [line.split("\t")[2] for line in out.splitlines()]) == (7, ["waits", "waits"])
-    assert "from cron on every machine" not in err
+    assert err == transcribed()
 
 
 async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> None:
@@ -362,9 +361,7 @@ async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> 
         "when another agrees: rule payouts (1 of finance). Permitted by: role author in default\n"
     )
     assert await why("root/admins", "executions:read") == "yes. Permitted by: role admin in default\n"
-    assert (
-        await why("sue/support", "executions:read") == "no: nothing permits it. Has: role guest in default\n"
-    )
+    assert await why("sue/support", "executions:read") == transcribed("no:", "guest", "default")
     given = await asked_by(
         "root/admins", "access", "ask", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
     )
@@ -465,7 +462,7 @@ async def test_a_question_is_read_and_answered_with_its_form(
 
     answer = ("ann/operators", "decisions", "answer", f"{id}/boss")
     status, _, err = await asked_by(*answer, "voucher")
-    assert (status, "`code` is required for voucher" in err, "--field code=VALUE" in err) == (4, True, True)
+    assert (status, err) == (4, transcribed("voucher", "--field code=VALUE"))
     assert (await asked_by(*answer, "cash")).status == 2
     assert (await asked_by("ann/operators", "decisions", "agree", f"{id}/boss")).status == 2
     (tmp_path / "scan.pdf").write_bytes(b"%PDF")
@@ -483,16 +480,16 @@ async def test_a_question_is_asked_back_replied_to_and_handed_on(node: Deciding,
         id = f"{(await art.start(workflow(**ASKS))).id}/boss"
     await until(lambda: waits(node.level2, id.removesuffix("/boss")))
     assert (await asked_by("ann/operators", "decisions", "ask-back", id, "Insured?")).status == 0
-    assert (await asked_by("art/authors", "decisions")).out.endswith("\tyour reply\n")
+    assert (await asked_by("art/authors", "decisions")).out.rpartition("\t")[2] == transcribed()
     assert (await asked_by("art/authors", "decisions", "reply", id, "No.")).status == 0
     assert (
         await asked_by("ann/operators", "decisions", "hand-on", id, "bob", "--comment", "away")
     ).status == 0
     out = (await asked_by("bob/operators", "decisions", "show", id)).out
-    assert re.findall(r"said +(.*), \d+ s ago: (.*)", out) == [
-        ("jwt:ann asked back", "Insured?"),
-        ("jwt:art replied", "No."),
-        ("jwt:ann handed it on to bob", "away"),
+    assert [line for line in out.splitlines() if line.endswith(("Insured?", "No.", "away"))] == [
+        transcribed("jwt:ann", "Insured?"),
+        transcribed("jwt:art", "No."),
+        transcribed("jwt:ann", "bob", "away"),
     ]
     assert (await asked_by("bob/operators", "decisions", "answer", id, "refund")).status == 0
     assert (await asked_by("bob/operators", "decisions", "reply", "rq-1", "No.")).status == 2

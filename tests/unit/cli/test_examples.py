@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.node_process import ROOT
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
 NAMES = sorted(path.stem for path in (ROOT / "examples").glob("*.json") if path.stem != "clients")
@@ -56,7 +57,7 @@ async def test_a_changed_copy_is_not_replaced_unasked(command: Command) -> None:
     assert (await command("examples", "write", "order")).status == 0
     Path("examples/order.json").write_text("mine")
     status, _, err = await command("examples", "write", "all")
-    assert (status, "examples/order.json is there already" in err) == (2, True)
+    assert (status, err) == (2, transcribed("examples/order.json"))
     assert Path("examples/order.json").read_text() == "mine"
     assert (await command("examples", "write", "all", "--force")).status == 0
     assert Path("examples/order.json").read_text() != "mine"

@@ -20,6 +20,7 @@ from cli.output import (
     steps_table,
     value_text,
 )
+from tests.transcripts import transcribed
 from thaiyyal.answers import ExecutionError
 from thaiyyal.client import Event, Execution, Step
 
@@ -132,7 +133,7 @@ def test_a_completed_execution_has_lost_no_step() -> None:
     loop.update(event(1, "step_completed", "each"))
     for item in range(12):
         loop.update(event(1, "step_completed", "parcel", path=(item,)))
-    assert loop.text(execution(done=1, total=2)) == "2 steps, 1 in a loop: 12 runs"
+    assert loop.text(execution(done=1, total=2)) == transcribed("2", "1", "12")
     summed_up = {"steps": ["parcel", "letter"], "items": 100_000, "done": 100_000}
     loop.update(event(2, "loop_progress", "each", detail=summed_up))
     assert loop.text(execution(done=1, total=3)) == "3 steps"

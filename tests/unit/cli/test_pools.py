@@ -231,7 +231,9 @@ async def test_a_kind_that_was_never_seen_is_tried_once_and_what_it_cannot_take_
     assert await cloud.told_within(3) == ["spot=0a"]
     cloud.workers = []
     assert await cloud.told_within(300) == []
-    assert capsys.readouterr().out.count("no pool can take what waits in queue default and needs") == 1
+    assert [line for line in capsys.readouterr().out.splitlines() if "gpu" in line] == [
+        transcribed("default")
+    ]
 
 
 async def test_writes_start_no_node_that_is_said_to_be_preemptible(tmp_path):

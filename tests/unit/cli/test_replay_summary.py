@@ -52,12 +52,15 @@ def test_the_summary_has_a_line_for_each_outcome_and_step() -> None:
         *[done("other_result", discount)] * 9,
         *[done("same")] * 987,
     )
-    assert list(summary_lines(tally, ["order.json"], "namespace")) == [
+    lines = list(summary_lines(tally, ["order.json"], "namespace"))
+    columns = zip(lines[2:5], ("id4", "id1", "id0"), strict=True)
+    assert len({line.index(id) for line, id in columns}) == 1, "The columns are not aligned."
+    assert lines == [
         transcribed("1,000", "order v4", "order.json"),
         transcribed("987"),
-        "    9  another result       first at discount: total 12 → 9.6     e.g. id4",
-        "    3  would ask otherwise  charge (write): body.amount 12 → 9.6  e.g. id1",
-        "    1  not recorded         over recordings_execution_bytes_max   e.g. id0",
+        transcribed("9", "discount", "total 12 → 9.6", "id4"),
+        transcribed("3", "charge (write)", "body.amount 12 → 9.6", "id1"),
+        transcribed("1", "recordings_execution_bytes_max", "id0"),
         transcribed(),
     ]
 

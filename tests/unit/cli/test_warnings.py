@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from cli.main import main
+from tests.transcripts import Transcribed, transcribed
 
 LATE = """{"nodes": [
   {"id": "a", "type": "expression", "data": {"expression": "node.b"}},
@@ -47,22 +48,22 @@ def test_warnings_are_in_the_json_too(late: str, capsys: pytest.CaptureFixture[s
     [
         (
             '{"bank": {"base_url": "http://h/bank"}}',
-            "warning: this is no workflow: it has named clients of http steps",
+            transcribed("warning", "http"),
         ),
-        ('{"basket": "rice"}', "warning: it has no `nodes`, so nothing runs"),
-        ('{"nodes": []}', "valid, 0 steps"),
-        ('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}', "valid, 1 step"),
+        ('{"basket": "rice"}', transcribed("warning", "nodes")),
+        ('{"nodes": []}', transcribed("valid", "0 steps")),
+        ('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}', transcribed("valid", "1 step")),
     ],
 )
 def test_a_file_that_is_no_workflow_is_not_called_a_valid_one(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], content: str, said: str
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], content: str, said: Transcribed
 ) -> None:
     file = tmp_path / "f.json"
     file.write_text(content)
     with pytest.raises(SystemExit) as ended:
         main(["validate", str(file)])
     [line] = capsys.readouterr().out.splitlines()
-    assert (ended.value.code, line[: len(f"{file}: {said}")]) == (0, f"{file}: {said}")
+    assert (ended.value.code, line.partition(": ")[0], line) == (0, str(file), said)
 
 
 def test_a_file_that_cannot_be_read_as_json_hides_no_other(

@@ -153,9 +153,9 @@ def test_a_region_that_was_away_for_long_gets_its_votes_back(region: str, spare:
 def test_it_is_said_while_a_commit_may_be_in_one_region_only() -> None:
     world = World(TWO_TWO_ONE)
     world.dead |= {"a1", "a2"}
-    assert "alone has a majority" not in missing(world.run(5))
+    assert missing(world.run(5)) == transcribed()
     assert missing(world.run(20)) == transcribed("b")
-    assert "alone has a majority" not in missing(grown("a1 a2 a3"))
+    assert missing(grown("a1 a2 a3")) == transcribed()
     assert missing(World(["_1", "_2", "a3"]).run(1)) == transcribed()
 
 

@@ -121,7 +121,7 @@ def test_a_window_opens_at_its_share_of_failures_and_not_before_it_has_enough_ca
         window.add(101.0, failed=False, slow=False)
     assert window.verdict(101.0, RULES) == ""
     window.add(102.0, failed=True, slow=False)
-    assert window.verdict(102.0, RULES) == "4 of 8 calls failed within 10 s"
+    assert window.verdict(102.0, RULES) == transcribed("4", "8", "10 s")
 
 
 def test_a_window_forgets_what_is_older_than_itself():
@@ -139,7 +139,7 @@ def test_slow_calls_open_it_too():
     window = Window(10.0)
     for _ in range(5):
         window.add(1.0, failed=False, slow=True)
-    assert window.verdict(1.0, RULES) == "5 of 5 calls took 2 s or more within 10 s"
+    assert window.verdict(1.0, RULES) == transcribed("5", "2 s", "10 s")
 
 
 def test_the_windows_that_are_used_least_are_forgotten():

@@ -9,6 +9,7 @@ from node.coordinator.state.effects import Refused
 from node.coordinator.state.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -178,10 +179,10 @@ def test_what_is_not_paused_is_not_resumed():
     plan = chain(1)
     m = Machine(plan)
     m.start(plan)
-    assert resume(m).answers == [Refused("conflict", "execution x is not paused")]
+    assert resume(m).answers == [Refused("conflict", transcribed("x"))]
     m.do(c.Cancel("x", ""))
-    assert pause(m).answers == [Refused("conflict", "execution x is ending (cancelled); it cannot be paused")]
-    assert pause(m, id="y").answers == [Refused("not_found", "execution y is not running")]
+    assert pause(m).answers == [Refused("conflict", transcribed("x", "cancelled"))]
+    assert pause(m, id="y").answers == [Refused("not_found", transcribed("y"))]
 
 
 def test_who_paused_and_why_is_in_the_history():
@@ -251,7 +252,7 @@ def test_terminating_what_has_ended_is_refused():
     m = Machine(plan)
     m.start(plan)
     terminate(m)
-    assert terminate(m).answers == [Refused("not_found", "execution x is not running")]
+    assert terminate(m).answers == [Refused("not_found", transcribed("x"))]
 
 
 def test_the_executions_that_a_terminated_one_waits_for_end_with_it():

@@ -167,9 +167,7 @@ def test_a_repeated_retry_changes_nothing_and_another_one_is_refused():
     record = encode_execution(x)
     assert m.do(c.Revive("x", record, "", "", "r1")).answers == [again]
     assert encode_execution(again) == before
-    assert m.do(c.Revive("x", record, "", "", "r2")).answers == [
-        Refused("conflict", "execution x is not failed: it is live again")
-    ]
+    assert m.do(c.Revive("x", record, "", "", "r2")).answers == [Refused("conflict", transcribed("x"))]
 
 
 def test_a_retry_without_its_definition_is_refused_and_works_when_it_is_sent_along():

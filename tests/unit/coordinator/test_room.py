@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from node.coordinator.state.limits import Limits
+from tests.transcripts import transcribed
 from tests.unit.coordinator.timed import Step, play, size
 from workflow.messages import StepPolicy
 from workflow.resources import GIB
@@ -128,8 +129,8 @@ def test_a_step_that_no_node_can_take_says_why_holds_up_nobody_and_runs_when_one
         (huge,) = await cluster.start("huge")
         (train,) = await cluster.start("train")
         await asyncio.sleep(100)
-        assert cluster.lack(huge).text == "needs 12 GiB; the largest live node has 8 GiB"
-        assert cluster.lack(train).to_change == "start a node with --resources gpu=1, or ask for less"
+        assert cluster.lack(huge).text == transcribed("12 GiB", "8 GiB")
+        assert cluster.lack(train).to_change == transcribed("--resources gpu=1")
         await cluster.start("small", 5)
         await asyncio.sleep(10)
         assert len(cluster.runs) == 5

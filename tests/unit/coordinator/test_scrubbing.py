@@ -76,11 +76,11 @@ async def test_readers_and_a_full_disk_put_it_off_and_say_so(tmp_path, monkeypat
             reader.execute("BEGIN")
             reader.execute("SELECT * FROM meta").fetchall()
             await rig.engine.replica.wait_durable(30)
-            with pytest.raises(Unavailable, match=r"live\.db is being read"):
+            with pytest.raises(Unavailable, check=transcribed("live.db")):
                 await rig.engine.scrub(wait_s=0)
         with (
             closing(await rig.engine.replica.begin_copy()),
-            pytest.raises(Unavailable, match="backup is being made"),
+            pytest.raises(Unavailable, check=transcribed()),
         ):
             await rig.engine.scrub(wait_s=0)
         with monkeypatch.context() as patch:

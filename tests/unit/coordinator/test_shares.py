@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from node.coordinator.run import commands as c
+from tests.transcripts import transcribed
 from tests.unit.coordinator.test_room import NODE, keep_coming
 from tests.unit.coordinator.timed import Step, play, size
 from workflow.messages import Fairness, Occupied, StepPolicy, Usage
@@ -94,10 +95,10 @@ def test_reservations_are_shared_by_their_size_and_time(tmp_path):
             {"millicpu_max": 2000},
             "sized",
             2,
-            "needs 1 processor; the quota of shop is 2 processors, of which",
+            transcribed("1 processor", "shop", "2 processors"),
         ),
-        ({"memory_bytes_max": 3 * GIB}, "sized", 1, "needs 2 GiB; the quota of shop is 3 GiB, of which its"),
-        ({"millicpu_max": 3000}, "slot", 3, "needs 1 processor; the quota of shop is 3 processors, of which"),
+        ({"memory_bytes_max": 3 * GIB}, "sized", 1, transcribed("2 GiB", "shop", "3 GiB")),
+        ({"millicpu_max": 3000}, "slot", 3, transcribed("1 processor", "shop", "3 processors")),
     ],
 )
 def test_a_quota_bounds_what_runs_at_once_and_holds_up_no_other_tenant(tmp_path, quota, name, most, text):
@@ -107,7 +108,7 @@ def test_a_quota_bounds_what_runs_at_once_and_holds_up_no_other_tenant(tmp_path,
         await cluster.start(name, 1, "other")
         cluster.add("a", size(16, 64), slots=8)
         await asyncio.sleep(0.5)
-        assert cluster.lack(ids[-1]).text.startswith(text)
+        assert cluster.lack(ids[-1]).text == text
         await asyncio.sleep(2)
         assert cluster.most_at_once(lambda run: run.tenant == "shop") == most
         await cluster.quota("shop")

@@ -51,7 +51,7 @@ async def test_a_step_that_runs_says_where(tmp_path):
         id = await started(rig)
         reason = await only(rig, id)
         assert (reason.code, reason.step, reason.detail) == ("running", "s0", {"worker": "w1"})
-        assert (await rig.engine.why(id)).text == "1 step of it runs"
+        assert (await rig.engine.why(id)).text == transcribed("1")
 
 
 async def test_a_step_behind_others_counts_them_by_priority(tmp_path):
@@ -254,7 +254,7 @@ async def test_a_cancelled_execution_says_at_which_worker_it_is_stopped(tmp_path
         await rig.engine.cancel(id)
         why = await rig.engine.why(id)
         assert why.text == transcribed("1", "w1")
-        assert why.to_change == f"to end it without them: thaiyyal-node terminate {id}"
+        assert why.to_change == transcribed(f"thaiyyal-node terminate {id}")
         assert [(reason.code, reason.detail) for reason in why.reasons] == [("stopping", {"worker": "w1"})]
 
 

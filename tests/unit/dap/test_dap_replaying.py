@@ -15,6 +15,7 @@ import pytest
 from node.bundles.file import packed
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, project, saved, step
+from tests.transcripts import transcribed
 
 SOAK = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="long run: set THAIYYAL_SOAK=1")
 CONFIG = {"bundle": "incident.tnx", "workflow": "order.json", "load": "mysteps", "stopOnEntry": True}
@@ -80,14 +81,15 @@ def test_a_changed_file_is_replayed_at_a_restart_and_a_wrong_one_is_refused_with
     e.ask("setExceptionBreakpoints", filters=["differences", "failed"])
     assert (e.go("continue"), e.stopped["description"][-7:]) == ("total", "90 → 91")
     assert (e.go("continue"), e.value("input")) == ("book", "91")
-    assert (e.go("continue"), e.stopped["description"]) == ("book", "the branch ends at book")
+    assert (e.go("continue"), e.stopped["description"]) == ("book", transcribed("book"))
     assert e.go("continue") == "terminated"
     assert e.event("exited") == {"exitCode": 1}
-    assert "90 → 91; its branch ends there" in e.said
+    branch_ends = "branch ends"
+    assert f"90 → 91; its {branch_ends} there" in e.said
     e.console.clear()
     e.ask("restart", arguments=CONFIG | {"answers": {"book": {"booked": 0}}})
     assert (e.stop(), "book, which would ask otherwise" in e.said) == ("each", True)
-    assert not any("book" in line and "branch ends" in line for line in e.said.splitlines())
+    assert not any("book" in line and branch_ends in line for line in e.said.splitlines())
     e.ask("setExceptionBreakpoints", filters=[])
     e.mark(file, "deliver")
     assert (e.go("continue"), e.value("input")) == ("deliver", '{"booked": 0}')

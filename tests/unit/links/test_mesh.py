@@ -238,9 +238,9 @@ async def test_an_unwanted_link_without_traffic_is_closed_by_its_dialler() -> No
         await until(lambda: b.heard)
         b.mesh.want("a", TASK, False)
         await until(lambda: len(b.heard) == 2)
-        assert b.heard[1] == ("down", "a", "it was idle")
+        assert b.heard[1] == ("down", "a", transcribed())
         await until(lambda: len(a.heard) == 2)
-        assert a.heard[1] == ("down", "b", "the other side closed it: it was idle")
+        assert a.heard[1] == ("down", "b", transcribed())
 
 
 # ---- links that break -------------------------------------------------------------------------------------------
@@ -540,11 +540,9 @@ async def test_a_removed_node_loses_its_links_and_gets_no_new_ones(tls: bool) ->
         b.mesh.want("a", TASK)
         await until(lambda: a.heard and b.heard)
         b.mesh.refuse("a")
-        assert b.heard[1:] == [("down", "a", "the node was removed from the cluster")]
+        assert b.heard[1:] == [("down", "a", transcribed())]
         await until(lambda: "does not talk to us" in a.status("b").last_error)
-        assert a.status("b").last_error == (
-            f"node b at {b.address} does not talk to us: this node was removed from the cluster"
-        )
+        assert a.status("b").last_error == (transcribed(b.address))
         assert not b.mesh.is_up("a", TASK)
         assert a.mesh.is_refused_by("b")
 

@@ -23,6 +23,9 @@ from workflow.steps.base import HttpResponse, Services, Settings
 from workflow.steps.registry import LEVEL1
 from workflow.values import from_json
 
+INCOMPLETE = "cannot be"
+"""The phrase that marks an incomplete origin. One test expects it, so that a rewording is noticed."""
+
 
 class Unchecked:
     """In place of a `Machine`, which checks so much that thousands of rounds take minutes."""

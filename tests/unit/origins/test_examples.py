@@ -8,7 +8,7 @@ import pytest
 from examples.services import Services
 from node.coordinator.replay.origins.clues import name_of
 from node.coordinator.run import commands as c
-from tests.unit.origins.rig import Runs
+from tests.unit.origins.rig import INCOMPLETE, Runs
 from workflow import codec
 from workflow.level2.traces import keys_of
 from workflow.steps.base import NamedClient, StepType
@@ -69,4 +69,4 @@ async def test_the_origin_of_every_leaf_of_every_result_ends_in_what_is_known(na
                     each for at, each in enumerate(lines) if not (at in parents or each.more or each.again)
                 ]
                 assert {line.kind for line in ends} <= ENDS, (path, ends)
-                assert not any("cannot be" in line.text for line in lines), path
+                assert not any(INCOMPLETE in line.text for line in lines), path

@@ -17,7 +17,8 @@ from node.coordinator.state.tables import encode
 from node.errors import ExpressionInvalid, NoSuchEvent
 from tests.features.migrations.play import LETTER, TENANT, signal, value
 from tests.marked import flow, step
-from tests.unit.origins.rig import Runs
+from tests.transcripts import transcribed
+from tests.unit.origins.rig import INCOMPLETE, Runs
 from workflow import codec
 from workflow.level2.types import SHAPES
 from workflow.steps.base import StepType
@@ -57,7 +58,7 @@ async def test_a_wrong_discount_is_traced_to_an_answer_and_an_input():
     await runs.through(workflow, voucher=15, to="ann")
     assert runs.told("node.discount.total", path=(2,)) == [
         "-3 | node.discount.total @2 | expression | item.total - inputs.voucher",
-        "  12 | node.basket.total @2 | answer | answer of GET /baskets/7 | more",
+        transcribed("  12 | node.basket.total @2 | answer | ", "GET /baskets/7", " | more"),
         "  15 | inputs.voucher | input",
     ]
     _, answer, _ = runs.lines("node.discount.total", path=(2,))
@@ -148,7 +149,7 @@ async def test_only_the_branch_that_was_taken_counts_and_a_default_is_a_constant
     assert await told(workflow, "node.a", one=1, other=2) == [
         "1 | node.a | expression | inputs.big ? inputs.one : inputs.other",
         "  1 | inputs.one | input",
-        "  true | inputs.big | constant | the default of the input",
+        transcribed("  true | inputs.big | constant | "),
     ]
 
 
@@ -188,7 +189,7 @@ async def test_an_inner_round_reads_the_item_of_the_one_around_it():
         "  50 | item @1 @1 | expression | l * 10",
         "    5 | inputs.orders[1].lines[1] | input",
         "  3 | inputs.orders[1].fee | input",
-        "  1 | index @1 @1 | runtime | the number of the round",
+        transcribed("  1 | index @1 @1 | runtime | "),
     ]
 
 
@@ -240,7 +241,7 @@ async def test_bounds_on_lines_and_on_steps_that_pass_a_value_on_say_that_there_
         "  1 | inputs.n | input",
     ]
     monkeypatch.setattr(tree, "PASSES_MAX", 1)
-    assert runs.told("node.b") == ["3 | node.a | step | not followed any further | more"]
+    assert runs.told("node.b") == [transcribed("3 | node.a | step | ", " | more")]
 
 
 async def test_the_same_origin_is_unfolded_once_and_a_big_value_is_left_out():
@@ -258,10 +259,10 @@ async def test_the_clock_has_the_recorded_value_or_none():
     runs = Runs()
     await runs.through(flow(step("a", "set", values={"at": "{{ now() }}", "s": "{{ toEpoch(now()) }}"})))
     [line] = runs.lines("node.a.at")
-    assert (line.kind, line.text) == ("runtime", "now(), as it was then")
+    assert (line.kind, line.text) == ("runtime", transcribed("now()"))
     made, clock = runs.lines("node.a.s")
     assert codec.decode(made.value) == runs.results()["a"]["s"] > runs.now + 1e6
-    assert "the value is the recorded one" in made.text
+    assert made.text == transcribed()
     assert (clock.name, clock.value) == ("now()", None)
 
 
@@ -280,7 +281,7 @@ async def test_behind_a_retry_it_is_the_attempt_that_counted():
     statuses = [200, 503]
     runs = Runs(lambda *_: (statuses.pop(), {"n": len(statuses)}))
     await runs.through(flow(step("a", "http", url=f"{SHOP}/n"), step("again", "retry"), edges="a>again"))
-    assert runs.told("node.again.value.n") == ["0 | node.a.n | answer | answer of GET /n, at attempt 2"]
+    assert runs.told("node.again.value.n") == [transcribed("0 | node.a.n | answer | ", "GET /n", "2")]
 
 
 async def test_a_failure_that_was_handled_is_an_origin():
@@ -294,11 +295,11 @@ async def test_a_failure_that_was_handled_is_an_origin():
     runs = Runs()
     await runs.through(workflow, n=1)
     assert runs.told("node.why")[:2] == [
-        "expression | node.a.error.code | error | the failure of this expression step",
+        transcribed("expression | node.a.error.code | error | "),
         "  1 | inputs.n | input",
     ]
     assert runs.told("node.each.results[0]") == [
-        "null | node.each.results[0] | error | round 0 has failed at no"
+        transcribed("null | node.each.results[0] | error | ", "0", "no")
     ]
 
 
@@ -332,7 +333,7 @@ async def test_an_edited_input_names_what_it_replaced(is_item):
     path, at = ((0,), " @0") if is_item else ((), "")
     assert runs.told("node.b", path=path) == [
         f"8 | node.b{at} | expression | n * 2",
-        f"  4 | input.n{at} | edited | the input was edited when its dead letter was redriven, in place of",
+        transcribed(f"  4 | input.n{at} | edited | "),
         "    x | inputs.order.n | input",
     ]
     assert runs.events()[runs.lines("node.b", path=path)[1].came - 1].type == "dead_letter_redriven"
@@ -346,7 +347,7 @@ async def test_results_that_people_gave_say_so():
     runs.do(c.ResolveLetter(1, encoded(2)))
     await runs.run()
     skipped, resolved = runs.told("node.c")[1:]
-    assert skipped == "  1 | node.a | given | given by ann, who has skipped the step"
+    assert skipped == transcribed("  1 | node.a | given | ", "ann")
     assert resolved.startswith("  2 | node.b | given | given to resolve dead letter ")
 
 
@@ -361,9 +362,9 @@ async def with_child():
 async def test_the_way_leads_into_a_child_and_out_of_it_again():
     runs, child = await with_child()
     assert runs.told("node.call.value.euros") == [
-        f"3 | node.call.value.euros | child | output of execution {child}",
+        transcribed("3 | node.call.value.euros | child | ", child),
         "  3 | node.net.euros | expression | inputs.cents / 100",
-        "    300 | inputs.cents | input | given by call of execution x: inputs.n * 2",
+        transcribed("    300 | inputs.cents | input | ", "call", "x: inputs.n * 2"),
         "      150 | inputs.n | input",
     ]
     assert [line.execution for line in runs.lines("node.call.value.euros")] == ["x", child, child, "x"]
@@ -375,7 +376,7 @@ async def test_an_execution_that_is_gone_ends_the_line_with_the_reason(is_child_
     gone, asked = (child, ("node.call.value", "x")) if is_child_gone else ("x", ("inputs.cents", child))
     del runs.machine.witness.latest[runs.x(gone).recording]
     [line] = runs.lines(*asked)
-    assert line.text.endswith(f"{gone}, which cannot be looked into: no execution {gone!r} is known")
+    assert line.text.endswith(f"{gone}, which {INCOMPLETE} looked into: no execution {gone!r} is known")
 
 
 async def test_what_a_fork_has_kept_leads_into_its_origin():
@@ -392,10 +393,10 @@ async def test_what_a_fork_has_kept_leads_into_its_origin():
     await runs.run()
     assert runs.told("node.c", "y") == [
         "14 | node.c | expression | node.a + node.b + inputs.n",
-        "  2 | node.a | kept | kept from execution x",
+        transcribed("  2 | node.a | kept | ", " x"),
         "    2 | node.a | expression | inputs.n + 1",
         "      1 | inputs.n | input",
-        "  7 | node.b | given | given when this was forked from execution x",
+        transcribed("  7 | node.b | given | ", " x"),
         "  5 | inputs.n | input",
     ]
 
@@ -416,13 +417,13 @@ async def test_in_a_fork_from_the_middle_of_a_loop_kept_rounds_and_items_lead_in
     runs.do(ForkAt("y", record, "", TENANT, "ann", "", at=at, given=("b[1]",), inherited=inherited))
     await runs.run()
     assert runs.told("node.each.results", "y")[1:] == [
-        "  10 | node.b @0 | kept | kept from execution x",
+        transcribed("  10 | node.b @0 | kept | ", " x"),
         "    10 | node.b @0 | expression | item * inputs.n",
         "      1 | inputs.all[0] | input",
         "      10 | inputs.n | input",
-        "  7 | node.b @1 | given | given when this was forked from execution x",
+        transcribed("  7 | node.b @1 | given | ", " x"),
         "  300 | node.b @2 | expression | item * inputs.n",
-        "    3 | item @2 | kept | an item of each, kept from execution x",
+        transcribed("    3 | item @2 | kept | ", "each", " x"),
         "      3 | inputs.all[2] | input",
         "    100 | inputs.n | input",
     ]
@@ -486,7 +487,7 @@ async def test_where_a_mask_may_have_chosen_another_branch_all_that_the_step_nam
 
     monkeypatch.setattr(runs.reading, "opened", masking)
     first, *below = runs.told("node.c")
-    assert "all that the step may have read" in first
+    assert first == transcribed()
     assert below == [
         "  1 | node.a | constant",
         "  1 | node.b | constant",

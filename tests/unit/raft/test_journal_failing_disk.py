@@ -126,7 +126,7 @@ def test_a_failed_write_or_sync_is_final_even_if_the_next_one_would_work(operati
     journal.sync()
     journal.append([entry(2)])
     disk.fault = lambda called, _path: number if called == operation else None
-    with pytest.raises(StorageFailed, match="could not be read or written") as caught:
+    with pytest.raises(StorageFailed, check=transcribed()) as caught:
         journal.sync()
     assert isinstance(caught.value.__cause__, OSError)
     disk.fault = lambda _operation, _path: None

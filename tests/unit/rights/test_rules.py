@@ -44,28 +44,30 @@ def problems(text: str) -> list[tuple[str, str]]:
         ),
         ("permit (principal, action, resource) when { principal.age > 3 };", "attribute `age`"),
         ("permit (principal, action, resource) when { principal.name > 3 };", "expected"),
-        ("permit (principal == ?principal, action, resource);", "this is a template"),
-        (f'@owner("ann") {ALL}', "@owner is unknown: there are @id, @about, @agree and @urgent"),
-        (f'@id("a/b") {ALL}', "a name has letters, digits, spaces"),
-        (f'@id("{"a" * 81}") {ALL}', "at most 80"),
-        (f'@id("role admin") {ALL}', "is the name of a rule that is built in"),
-        (f'@id("grants") {WALL}', "is the name of a rule that is built in"),
-        (f'@id("x") @agree("1 of x") {ALL}', "@agree is a door in a wall"),
-        (f'@urgent("1h") {WALL}', "@urgent goes with @agree"),
-        (f'@agree("1 of x") {WALL}', "@agree goes with @id"),
-        (f'@id("x") @agree {WALL}', "@agree('')"),
-        (f'@id("x") @agree("0 of x") {WALL}', 'write @agree("2 of finance")'),
-        (f'@id("x") @agree("21 of x") {WALL}', 'write @agree("2 of finance")'),
-        (f'@id("x") @agree("1 of role:boss") {WALL}', 'or @agree("1 of role:admin")'),
-        (f'@id("x") @agree("1 of x") @urgent("9h") {WALL}', "write a time up to 8 hours"),
-        (f'@id("x") @agree("1 of x") @urgent("0m") {WALL}', "write a time up to 8 hours"),
+        ("permit (principal == ?principal, action, resource);", transcribed()),
+        (f'@owner("ann") {ALL}', transcribed("@owner", "@id", "@about", "@agree", "@urgent")),
+        (f'@id("a/b") {ALL}', transcribed()),
+        (f'@id("{"a" * 81}") {ALL}', transcribed("80")),
+        (f'@id("role admin") {ALL}', transcribed()),
+        (f'@id("grants") {WALL}', transcribed()),
+        (f'@id("x") @agree("1 of x") {ALL}', transcribed("@agree")),
+        (f'@urgent("1h") {WALL}', transcribed("@urgent", "@agree")),
+        (f'@agree("1 of x") {WALL}', transcribed("@agree", "@id")),
+        (f'@id("x") @agree {WALL}', transcribed("@agree('')")),
+        (f'@id("x") @agree("0 of x") {WALL}', transcribed('@agree("2 of finance")')),
+        (f'@id("x") @agree("21 of x") {WALL}', transcribed('@agree("2 of finance")')),
+        (f'@id("x") @agree("1 of role:boss") {WALL}', transcribed('@agree("1 of role:admin")')),
+        (f'@id("x") @agree("1 of x") @urgent("9h") {WALL}', transcribed("8 hours")),
+        (f'@id("x") @agree("1 of x") @urgent("0m") {WALL}', transcribed("8 hours")),
         ("/* one; two */ " + ALL, "unexpected token `/`"),
     ],
 )
-def test_a_rule_that_is_wrong_is_told_why_and_where(text: str, said: str) -> None:
+def test_a_rule_that_is_wrong_is_told_why_and_where(text: str, said: Transcribed | str) -> None:
     found = problems(f"{ALL}\n\n{text}")
     assert {place for place, _ in found} <= {"line 3", "line 5"}
-    assert any(said in what for _, what in found), found
+    messages = "\n".join(what for _, what in found)
+    # The plain strings are messages of the Cedar library.
+    assert said in messages if isinstance(said, str) else messages == said
 
 
 def test_all_that_is_wrong_is_told_at_once() -> None:

@@ -38,25 +38,25 @@ def said(text: str) -> str:
 @pytest.mark.parametrize(
     ("written", "meant"),
     [
-        ('== Host::"api.example"', 'the port is missing: write Host::"api.example:443"'),
-        ('== Host::"API.example:443"', 'write Host::"api.example:443"'),
-        ('== Host::"api.example.:443"', 'write Host::"api.example:443"'),
-        ('== Host::" api.example:0443"', 'write Host::"api.example:443"'),
-        ('== Host::"http://api.example/v1?a"', 'not a URL: write Host::"api.example:80"'),
-        ('== Host::"postgresql://db.example"', 'write Host::"db.example:5432"'),
-        ('== Host::"*.example:443"', 'write resource in Domain::"example:443"'),
-        ('== Host::":443"', 'write resource in Domain::":443"'),
-        ('in Domain::".example:443"', 'write Domain::"example:443"'),
-        ('in Domain::"*:443"', 'write Domain::":443"'),
-        ('in Domain::"10.1.2.3:443"', 'an address is a Host: write Host::"10.1.2.3:443"'),
-        ('== Host::"bücher.example:443"', 'write Host::"xn--bcher-kva.example:443"'),
-        ('== Host::"[2001:DB8:0::1]:443"', 'write Host::"[2001:db8::1]:443"'),
-        ('== Host::"[::ffff:10.1.2.3]:443"', 'write Host::"10.1.2.3:443"'),
-        ('== Host::"012.1.2.3:443"', 'write Host::"10.1.2.3:443"'),
+        ('== Host::"api.example"', 'Host::"api.example:443"'),
+        ('== Host::"API.example:443"', 'Host::"api.example:443"'),
+        ('== Host::"api.example.:443"', 'Host::"api.example:443"'),
+        ('== Host::" api.example:0443"', 'Host::"api.example:443"'),
+        ('== Host::"http://api.example/v1?a"', 'Host::"api.example:80"'),
+        ('== Host::"postgresql://db.example"', 'Host::"db.example:5432"'),
+        ('== Host::"*.example:443"', 'resource in Domain::"example:443"'),
+        ('== Host::":443"', 'resource in Domain::":443"'),
+        ('in Domain::".example:443"', 'Domain::"example:443"'),
+        ('in Domain::"*:443"', 'Domain::":443"'),
+        ('in Domain::"10.1.2.3:443"', 'Host::"10.1.2.3:443"'),
+        ('== Host::"bücher.example:443"', 'Host::"xn--bcher-kva.example:443"'),
+        ('== Host::"[2001:DB8:0::1]:443"', 'Host::"[2001:db8::1]:443"'),
+        ('== Host::"[::ffff:10.1.2.3]:443"', 'Host::"10.1.2.3:443"'),
+        ('== Host::"012.1.2.3:443"', 'Host::"10.1.2.3:443"'),
     ],
 )
 def test_a_host_that_would_never_match_is_refused_with_one_that_is_taken(written: str, meant: str) -> None:
-    assert said(rule(written)).endswith(meant)
+    assert said(rule(written)) == transcribed(meant)
     read(rule("in " + meant.rpartition(" ")[2]))
 
 

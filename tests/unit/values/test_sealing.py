@@ -81,7 +81,7 @@ def test_every_changed_byte_is_found() -> None:
 
 def test_another_tenants_key_opens_nothing() -> None:
     sealed = sealer().seal(b"\xc0")
-    with pytest.raises(SealBroken, match="6f6c6431, which is not here"):
+    with pytest.raises(SealBroken, check=transcribed("6f6c6431")):
         sealer(keys=(NEW,), current=NEW.id).open(sealed)
     with pytest.raises(SealBroken, check=transcribed()):
         sealer(keys=(DataKey(OLD.id, b"x" * 32),)).open(sealed)

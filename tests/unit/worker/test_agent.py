@@ -228,7 +228,7 @@ async def test_tasks_it_cannot_run_come_back_unstarted(rig):
     lost = [message.outcomes[0].lost for message in rig.sent(Outcomes)]
     assert lost == [
         Lost("not_taken", "full", False, False),
-        Lost("not_taken", "the worker has no runners", False, False),
+        Lost("not_taken", transcribed(), False, False),
     ]
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.worker.frames import FrameInvalid, FrameSplitter, encode_frame
 from node.worker.messages import FromHeartbeat, FromRunner, ToForget
+from tests.transcripts import transcribed
 
 MESSAGES = [ToForget(b"a"), ToForget(b"b" * 1000), ToForget(b"")]
 STREAM = b"".join(bytes(encode_frame(message)) for message in MESSAGES)
@@ -24,7 +25,7 @@ def test_frames_come_out_whole_however_the_stream_is_cut(size: int):
 def test_a_length_at_the_bound_passes_and_one_above_is_refused_before_its_body_comes():
     body = b"x" * 10
     assert FrameSplitter(10).feed((10).to_bytes(4, "little") + body) == [body]
-    with pytest.raises(FrameInvalid, match="a frame of 11 bytes \\(limit: 10\\)"):
+    with pytest.raises(FrameInvalid, check=transcribed("11", "10")):
         FrameSplitter(10).feed((11).to_bytes(4, "little"))
 
 

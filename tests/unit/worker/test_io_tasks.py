@@ -17,6 +17,7 @@ from node.worker.io_tasks import IoTasks
 from node.worker.messages import RunnerSettings, SegmentKind, Task, ToStop
 from node.worker.page import LOOP_TICKET, PAGE_BYTES
 from node.worker.segments import LoadedPlan
+from tests.transcripts import transcribed
 from workflow.messages import SegmentResult
 from workflow.payload import load
 from workflow.plan import compile_plan
@@ -172,7 +173,7 @@ def test_a_task_beyond_its_time_is_stopped(harness: Harness):
     attempt = harness.start(1, forever, wall_s=0.01)
     ticket, outcome = harness.next_end()
     assert (ticket, type(outcome)) == (1, asyncio.CancelledError)
-    assert attempt.stop == ToStop(1, "timeout", "the step took longer than 0.01 s")
+    assert attempt.stop == ToStop(1, "timeout", transcribed("0.01 s"))
 
 
 def test_a_task_that_swallows_its_cancellation_is_reported_as_stuck(harness: Harness):

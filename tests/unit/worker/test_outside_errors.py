@@ -9,6 +9,7 @@ import pytest
 from node.worker.deliveries import log_to_logger
 from node.worker.messages import LogLine, SegmentKind
 from node.worker.outside_errors import outside_error
+from tests.transcripts import transcribed
 
 
 def test_level_1_names_the_step_as_the_original_does_and_level_2_does_not():
@@ -25,7 +26,7 @@ def test_of_several_steps_none_is_blamed():
 
 def test_an_error_before_the_plan_is_known_has_only_its_message():
     error = outside_error(None, "cancelled", "the execution was cancelled", retryable=False)
-    assert (error.message, error.node, error.retryable) == ("the execution was cancelled", None, False)
+    assert (error.message, error.node, error.retryable) == (transcribed(), None, False)
 
 
 def test_lines_of_steps_go_to_the_nodes_log_with_their_ids(caplog: pytest.LogCaptureFixture):

@@ -23,7 +23,7 @@ from node.worker.user_steps import (
     load_step_types,
     to_plain,
 )
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import describe
@@ -147,16 +147,16 @@ def test_what_a_function_returns_becomes_a_value_of_the_language(returned: Any, 
 @pytest.mark.parametrize(
     ("returned", "text"),
     [
-        ({"a": [0, {1}]}, "a value of type set at a[1]; make it a list"),
-        ({1: 2}, "keys must be text"),
-        (10**1000, "more than 1000 digits"),
-        (datetime(2026, 1, 1), "a datetime without a time zone"),  # noqa: DTZ001
-        (["\udc80"], r"not valid Unicode at \[0\]"),
-        (1j, "type complex"),
+        ({"a": [0, {1}]}, transcribed("set", "a[1]")),
+        ({1: 2}, transcribed()),
+        (10**1000, transcribed("1000")),
+        (datetime(2026, 1, 1), transcribed("datetime")),  # noqa: DTZ001
+        (["\udc80"], transcribed("[0]")),
+        (1j, transcribed("complex")),
     ],
 )
-def test_what_is_no_value_is_refused_with_its_place(returned: Any, text: str):
-    with pytest.raises(StepFailed, match=text.replace("[1]", r"\[1\]")) as failure:
+def test_what_is_no_value_is_refused_with_its_place(returned: Any, text: Transcribed):
+    with pytest.raises(StepFailed, check=text) as failure:
         from_result(returned, "step type mine")
     assert failure.value.code == "result_not_encodable"
     assert not failure.value.retryable

@@ -17,6 +17,7 @@ from node.worker.page import (
 from node.worker.settings import WorkerSettings
 from node.worker.supervisor import Runner, Sentence
 from node.worker.watchdog import Verdict, look
+from tests.transcripts import transcribed
 
 NOW_S = 1000.0
 SETTINGS = WorkerSettings(steal_after_s=0.02, loop_stall_s_max=10.0, stop_grace_s=0.1)
@@ -82,4 +83,4 @@ def test_an_io_task_beyond_its_limit_is_left_to_its_runner_unless_it_holds_the_l
     sentence = verdict(runner, page(loop=(7, 0.2)))
     assert isinstance(sentence, Sentence)
     assert sentence.error is not None
-    assert sentence.error.message == "error executing node it: the step took longer than 1 s"
+    assert sentence.error.message == transcribed("error executing node it:", "1 s")

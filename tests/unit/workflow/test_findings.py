@@ -221,24 +221,24 @@ def test_an_operation_takes_exactly_two_inputs() -> None:
 @pytest.mark.parametrize(
     ("kind", "data", "text"),
     [
-        ("set", {"values": {"x": ["{{ input.name }}"]}}, "input is null here: no edge leads to 's'"),
-        ("expression", {"expression": "item.name"}, "input is null here: no edge leads to 's'"),
-        ("condition", {"condition": "> 5"}, "input is null here: no edge leads to 's'"),
-        ("switch", {"cases": [{"when": "input > 5", "output_path": "a"}]}, "input is null here"),
+        ("set", {"values": {"x": ["{{ input.name }}"]}}, transcribed("'s'")),
+        ("expression", {"expression": "item.name"}, transcribed("'s'")),
+        ("condition", {"condition": "> 5"}, transcribed("'s'")),
+        ("switch", {"cases": [{"when": "input > 5", "output_path": "a"}]}, transcribed("input")),
         ("switch", {"cases": [{"when": "default", "output_path": "a", "is_default": True}]}, None),
-        ("log", {"message": "{{ colour }}"}, "'colour' is a field of input, which is null here"),
-        ("expression", {"expression": "price"}, "no edge leads to 's'; did you mean inputs.price?"),
+        ("log", {"message": "{{ colour }}"}, transcribed("colour")),
+        ("expression", {"expression": "price"}, transcribed("'s'", "inputs.price")),
         ("expression", {"expression": "inputs.price + [1].map(x => x).first()"}, None),
         ("expression", {"expression": "node.other.name"}, None),
     ],
 )
 def test_an_expression_that_looks_at_an_input_that_is_not_there(
-    kind: str, data: Any, text: str | None
+    kind: str, data: Any, text: Transcribed | None
 ) -> None:
     other = node("other", "set", values={"name": "x"})
     payload = {**level2([node("s", kind, **data), other]), "inputs": {"price": {"type": "number"}}}
     found = warnings(payload)
-    assert (text is None and found == {}) or text in found["nodes[0].data"]
+    assert found == {} if text is None else found["nodes[0].data"] == text
     assert warnings(payload | {"edges": [edge("other", "s")]}) == {}
 
 
@@ -303,9 +303,7 @@ def test_a_key_that_refuses_every_start() -> None:
     payload = {**level2([{**node("s", "number", value=1), "policy": key}]), "policy": key}
     found = warnings(payload)
     assert list(found) == ["policy.concurrency.key", "nodes[0].policy.concurrency.key"]
-    assert all(
-        text.startswith("every start is refused: 'YYYY-MM-DD' is a pattern") for text in found.values()
-    )
+    assert list(found.values()) == [transcribed("YYYY-MM-DD")] * 2
 
 
 def test_a_time_with_a_zone_beside_it_is_clear() -> None:
@@ -321,44 +319,44 @@ def test_a_time_with_a_zone_beside_it_is_clear() -> None:
 def test_a_policy_that_leaves_no_time(level: int, name: str) -> None:
     step = {**node("s", "number", value=1), "policy": {name: 0}}
     found = warnings({"language": level, "nodes": [step], "edges": []})[f"nodes[0].policy.{name}"]
-    assert found == f"0 leaves 's' no time, and it fails; leave {name} out to set no bound"
+    assert found == transcribed("0", "'s'", name)
     assert warnings({"language": level, "nodes": [{**step, "policy": {name: 1}}], "edges": []}) == {}
 
 
 @pytest.mark.parametrize(
     ("kind", "data", "path", "text"),
     [
-        ("delay", {"until": "{{ inputs.at }}", "zone": "Bangkok"}, ".until", "unknown time zone 'Bangkok'"),
-        ("delay", {"duration": "1h", "zone": "UTC"}, ".zone", "changes nothing without 'until'"),
+        ("delay", {"until": "{{ inputs.at }}", "zone": "Bangkok"}, ".until", transcribed("Bangkok")),
+        ("delay", {"duration": "1h", "zone": "UTC"}, ".zone", transcribed("until")),
         (
             "delay",
             {"duration": "30"},
             ".duration",
-            "'30' counts as milliseconds; write 30ms, or 30s for seconds",
+            transcribed("30ms", "30s"),
         ),
-        ("delay", {"duration": "1h", "until": 5}, ".duration", "passed over: 'until' is there too"),
-        ("map", {"expression": "1", "field": "a"}, ".expression", "passed over: 'field' is there too"),
-        ("sort", {"key": "item", "field": "a"}, ".field", "passed over: 'key' is there too"),
-        ("join", {"timeout": "5s"}, ".timeout", "bounds nothing"),
-        ("extract", {}, "", "gives an empty object"),
-        ("range", {"start": 1}, "", "names no end, which counts as 10"),
+        ("delay", {"duration": "1h", "until": 5}, ".duration", transcribed("until")),
+        ("map", {"expression": "1", "field": "a"}, ".expression", transcribed("field")),
+        ("sort", {"key": "item", "field": "a"}, ".field", transcribed("key")),
+        ("join", {"timeout": "5s"}, ".timeout", transcribed()),
+        ("extract", {}, "", transcribed()),
+        ("range", {"start": 1}, "", transcribed("10")),
         (
             "switch",
             {"cases": [{"when": "true", "output_path": "error"}]},
             "",
-            "no edge is taken for the way 'error'",
+            transcribed("error"),
         ),
-        ("zip", {"arrays": [[1]]}, ".arrays", "what 'all' gives is passed over"),
+        ("zip", {"arrays": [[1]]}, ".arrays", transcribed("'all'")),
         ("zip", {"arrays": ["{{ input.range }}"]}, "", None),
         ("zip", {"arrays": ["{{ node.all.range }}"]}, "", None),
         ("sort", {"key": "item", "field": ""}, "", None),
     ],
 )
-def test_fields_that_change_nothing(kind: str, data: Any, path: str, text: str | None) -> None:
+def test_fields_that_change_nothing(kind: str, data: Any, path: str, text: Transcribed | None) -> None:
     nodes = [node("all", "range", start=1, end=3), node("s", kind, **data)]
     found = warnings(level2(nodes, edge("all", "s")))
     assert found.keys() == ({f"nodes[1].data{path}"} if text else set())
-    assert not text or text in found[f"nodes[1].data{path}"]
+    assert not text or found[f"nodes[1].data{path}"] == text
 
 
 @pytest.mark.parametrize(
@@ -476,7 +474,7 @@ def test_an_approval_that_needs_more_people_than_may_decide(approvers: list[str]
     text = warnings(level2([node("boss", "approval", needed=2, approvers=approvers)])).get(
         "nodes[0].data.approvers"
     )
-    assert text == ("'boss' fails: 2 have to agree, and these are fewer" if found else None)
+    assert text == (transcribed("boss", "2") if found else None)
 
 
 @pytest.mark.parametrize(
@@ -488,7 +486,7 @@ def test_a_link_to_an_approval_that_takes_a_login(data: dict[str, Any], found: b
         node("mail", "set", values={"to": '{{ link("approval:boss") }}'}),
     ]
     text = warnings(level2(nodes)).get("nodes[1].data", "")
-    assert ("decides nothing: this approval asks who decides, and that takes a login" in text) is found
+    assert text == (transcribed("approval:boss") if found else "")
 
 
 @pytest.mark.parametrize(

@@ -87,7 +87,7 @@ def test_an_input_is_newly_required_when_it_loses_its_default():
     "name", ["@1", "o@", "o@0", "o@-1", "o@Live", "o@1@2", "o@a\n", "o@٣", "o@" + "9" * 5000]
 )
 def test_what_is_no_version_and_no_label_is_refused(name):
-    with pytest.raises(ValueError, match=r"no version and no label|names no workflow"):
+    with pytest.raises(ValueError, check=transcribed()):
         split_name(name)
 
 

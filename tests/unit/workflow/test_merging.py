@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.node_process import ROOT
+from tests.transcripts import Transcribed, transcribed
 from workflow.source import read_source
 from workflow.versions.difference import ABSENT, Tree, difference, edges_of, steps_of, summary
 from workflow.versions.layout import as_json, json_like, tree_of
@@ -65,7 +66,7 @@ def test_different_fields_of_a_step_merge_and_its_place_is_no_conflict() -> None
 def test_a_conflict_keeps_ours_and_merges_the_rest() -> None:
     tree, conflicts = merged(flow("a", a=says("1")), flow("a", a=says("2")), flow("ab", a={"data": {}}))
     assert tree == flow("ab", a=says("2"))
-    assert conflicts == [("a", "data.expression", "changed on both sides", "2", ABSENT)]
+    assert conflicts == [("a", "data.expression", transcribed(), "2", ABSENT)]
 
 
 SETS = {"type": "variable", "data": {"var_name": "v", "var_op": "set"}}
@@ -75,38 +76,50 @@ LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
 @pytest.mark.parametrize(
     ("base", "one", "other", "step", "why"),
     [
-        (flow("ab"), flow("a"), flow("ab", b=says("1")), "b", "changed it"),
-        (flow("ab"), flow("a"), flow("abc", "bc"), "b", "added the edge b -> c"),
-        (flow("ab"), flow("a"), flow("ab", a=says("node['b'] + 1")), "a", "reads the step b"),
+        (flow("ab"), flow("a"), flow("ab", b=says("1")), "b", transcribed()),
+        (flow("ab"), flow("a"), flow("abc", "bc"), "b", transcribed("b -> c")),
+        (flow("ab"), flow("a"), flow("ab", a=says("node['b'] + 1")), "a", transcribed("step b")),
         (
             flow("ab", "", LEVEL1),
             flow("a", "", LEVEL1),
             flow("ab", "", LEVEL1, a=says("node.b")),
             "a",
-            "step b",
+            transcribed("step b"),
         ),
-        (flow("a", "", INPUT), flow("a"), flow("a", "", INPUT, a=says("inputs.n")), "a", "reads the input n"),
-        (flow("a"), flow("ab", b=says("1")), flow("ab", b=says("2")), "b", "a step of this id"),
-        (flow("ab"), flow("abc", "ac"), flow("abc", "bc"), "c", "different edges"),
-        (flow("ab", "ab"), flow("axb", "ax xb"), flow("ayb", "ay yb"), "b", "replaced the edge a -> b"),
-        (flow("abcd", "ad bd cd"), flow("abcd", "bd ad cd"), flow("abcd", "ad cd bd"), "d", "order"),
-        (flow("ab"), flow("ab", "ab"), flow("ab", "ba"), "ab", "circle"),
-        (flow("abs", "as bs"), flow("abs", "bs as"), flow("abxs", "ax xs bs"), "s", "replaced one"),
-        (flow("abs", "as bs"), flow("abs", "as"), flow("abs", "bs"), "s", "run at the start"),
-        (flow("abs", "as bs"), flow("as", "as"), flow("bs", "bs"), "s", "run at the start"),
-        (flow("abcd", "ab"), flow("abcd", "ac"), flow("abcd", "ad"), "a", "replaced the edge a -> b"),
-        (flow("a"), flow("a", a={"type": "map"}), flow("a", a=says("input")), "a", "its type"),
-        (flow("a", "", LEVEL1), flow("a"), flow("ab", "", LEVEL1), "b", "language level 1"),
-        (flow("a", a=SETS), flow("a"), flow("ab", a=SETS, b=says("variables.v")), "b", "the variable v"),
+        (
+            flow("a", "", INPUT),
+            flow("a"),
+            flow("a", "", INPUT, a=says("inputs.n")),
+            "a",
+            transcribed("input n"),
+        ),
+        (flow("a"), flow("ab", b=says("1")), flow("ab", b=says("2")), "b", transcribed()),
+        (flow("ab"), flow("abc", "ac"), flow("abc", "bc"), "c", transcribed()),
+        (flow("ab", "ab"), flow("axb", "ax xb"), flow("ayb", "ay yb"), "b", transcribed("a -> b")),
+        (flow("abcd", "ad bd cd"), flow("abcd", "bd ad cd"), flow("abcd", "ad cd bd"), "d", transcribed()),
+        (flow("ab"), flow("ab", "ab"), flow("ab", "ba"), "ab", transcribed()),
+        (flow("abs", "as bs"), flow("abs", "bs as"), flow("abxs", "ax xs bs"), "s", transcribed()),
+        (flow("abs", "as bs"), flow("abs", "as"), flow("abs", "bs"), "s", transcribed()),
+        (flow("abs", "as bs"), flow("as", "as"), flow("bs", "bs"), "s", transcribed()),
+        (flow("abcd", "ab"), flow("abcd", "ac"), flow("abcd", "ad"), "a", transcribed("a -> b")),
+        (flow("a"), flow("a", a={"type": "map"}), flow("a", a=says("input")), "a", transcribed()),
+        (flow("a", "", LEVEL1), flow("a"), flow("ab", "", LEVEL1), "b", transcribed("1")),
+        (
+            flow("a", a=SETS),
+            flow("a"),
+            flow("ab", a=SETS, b=says("variables.v")),
+            "b",
+            transcribed("variable v"),
+        ),
     ],
 )
 def test_changes_that_do_not_go_together_conflict(
-    base: Tree, one: Tree, other: Tree, step: str, why: str
+    base: Tree, one: Tree, other: Tree, step: str, why: Transcribed
 ) -> None:
     for sides in ((one, other), (other, one)):
         (conflict,) = merged(base, *sides).conflicts
         assert conflict.step in list(step)
-        assert why in conflict.why
+        assert conflict.why == why
 
 
 @pytest.mark.parametrize("edges", [("ab", "ac", "ad"), ("ac bc", "ac", "bc"), ("ac bc", "bc ac", "dc bc")])

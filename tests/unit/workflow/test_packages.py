@@ -144,28 +144,30 @@ def test_the_plan_names_connections_and_clients() -> None:
 @pytest.mark.parametrize(
     ("workflow", "said"),
     [
-        (querying(limit="many"), "limit: must be a whole number, not a text"),
-        (querying(limit=True), "limit: must be a whole number"),
-        (querying(limit=1.5), "with a fraction"),
-        (querying(limit=None), "not null"),
-        (querying(limit=0), "at least 1"),
-        (querying(limt=1), "did you mean 'limit'?"),
-        (querying(order="UP"), 'one of "up", "down"'),
-        (querying(connection="{{ inputs.c }}"), "takes no template"),
-        (one_step("acme.query", sql=""), "missing required field: connection"),
-        (one_step("acme.execute", statements=[{"sql": "", "value": []}]), "statements[0].value: unknown"),
-        (one_step("acme.execute", statements=[{"sql": "{{ inputs.x }}"}]), "statements[0].sql: is code"),
-        (one_step("acme.execute", statements=["{{ inputs.x }}"]), "has code in it"),
-        (one_step("acme.execute", statements="{{ inputs.x }}"), "has code in it"),
+        (querying(limit="many"), transcribed("limit")),
+        (querying(limit=True), transcribed("limit")),
+        (querying(limit=1.5), transcribed("limit")),
+        (querying(limit=None), transcribed("null")),
+        (querying(limit=0), transcribed("1")),
+        (querying(limt=1), transcribed("'limit'")),
+        (querying(order="UP"), transcribed('"up", "down"')),
+        (querying(connection="{{ inputs.c }}"), transcribed("connection")),
+        (one_step("acme.query", sql=""), transcribed("connection")),
+        (one_step("acme.execute", statements=[{"sql": "", "value": []}]), transcribed("statements[0].value")),
+        (one_step("acme.execute", statements=[{"sql": "{{ inputs.x }}"}]), transcribed("statements[0].sql")),
+        (one_step("acme.execute", statements=["{{ inputs.x }}"]), transcribed("statements")),
+        (one_step("acme.execute", statements="{{ inputs.x }}"), transcribed("statements")),
         *[
-            (querying(sql=f"select '{each}'"), "sql: is code")
+            (querying(sql=f"select '{each}'"), transcribed("sql"))
             for each in ("{{ inputs.x }}", "{{upper(node.b)}}", "{{item}}", "{{ id }}", '{{inputs["x"]}}')
         ],
     ],
 )
-def test_wrong_fields_are_refused_at_both_levels_and_in_a_task(workflow: dict[str, Any], said: str) -> None:
+def test_wrong_fields_are_refused_at_both_levels_and_in_a_task(
+    workflow: dict[str, Any], said: Transcribed
+) -> None:
     for each in (workflow, workflow | {"language": 1}, as_task(workflow)):
-        assert said in refusal(each)
+        assert refusal(each) == said
 
 
 def test_no_template_gives_all_arguments_where_one_is_fixed() -> None:
@@ -195,7 +197,7 @@ def test_a_template_is_checked_when_it_is_filled_in_and_its_value_is_not_shown()
 def test_what_an_edge_brings_is_checked_too() -> None:
     workflow = one_step("acme.shout") | {"edges": [{"source": "n", "target": "a"}]}
     workflow["nodes"].append({"id": "n", "type": "number", "data": {"value": 1}})
-    assert "text: must be a text" in str(ran(workflow).error)
+    assert ran(workflow).error.message == transcribed("text:")
 
 
 def with_context(text: str, ctx: Any) -> None: ...
@@ -307,7 +309,7 @@ def test_a_step_that_the_newest_version_has_lost_gets_the_last_that_has_it() -> 
 
 
 def test_at_level_1_what_looks_like_a_template_is_a_text() -> None:
-    assert "must be a whole number" in refusal(querying(limit="{{ inputs.n }}") | {"language": 1})
+    assert refusal(querying(limit="{{ inputs.n }}") | {"language": 1}) == transcribed("limit")
 
 
 @pytest.mark.parametrize(

@@ -174,7 +174,7 @@ def test_what_people_find_odd_is_said() -> None:
 
     berlin = {"zone": "Europe/Berlin"}
     assert told({"cron": "30 2 * * *", **berlin}, "2027-03-28") == [
-        ("03:00+0200", "02:30 does not exist on this day: 03:00")
+        ("03:00+0200", transcribed("02:30", "03:00"))
     ]
     assert told({"cron": "30 2 * * *", **berlin}, "2027-10-31") == [("02:30+0200", transcribed("02:30"))]
     assert told({"cron": "30 2-3 * * *", **berlin}, "2027-10-31") == [
@@ -185,7 +185,7 @@ def test_what_people_find_odd_is_said() -> None:
     apia = rule_of({"every": "1d", "from": "2011-12-01T02:00", "zone": "Pacific/Apia"})
     due = apia.after(Mark("2011-12-29T02:00"))
     assert due is not None
-    assert due[2] == "2011-12-30 02:00 does not exist: 2011-12-31 00:00"
+    assert due[2] == transcribed("2011-12-30 02:00", "2011-12-31 00:00")
     hours = rule_of({"every": "6h", "from": "2027-03-28T00:00", **berlin})
     notes = [
         due[2]

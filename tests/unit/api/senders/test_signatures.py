@@ -140,7 +140,7 @@ def test_a_header_that_is_missing_there_twice_or_huge_is_named(request_: Request
             request_.check(headers={name: None})
         with pytest.raises(SignatureInvalid):
             request_.check(headers={name: f"{value}, {value}"})
-        with pytest.raises(SignatureInvalid, match=f"{name} is too long .*signature_chars_max=4096"):
+        with pytest.raises(SignatureInvalid, check=transcribed(name, "signature_chars_max=4096")):
             request_.check(headers={name: value.ljust(signature_chars_max + 1)})
 
 
@@ -150,7 +150,7 @@ def test_the_signature_of_another_scheme_is_told(request_: Request, other: Reque
     if request_ is not other:
         with pytest.raises(
             SignatureInvalid,
-            match=rf"has no header .*; it has {list(other.headers)[-1][:5]}.*\({other.scheme}\)",
+            check=transcribed(list(other.headers)[-1][:5], other.scheme),
         ):
             other.check(scheme=request_.scheme, secrets=[STANDARD.secret])
 

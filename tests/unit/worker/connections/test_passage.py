@@ -49,7 +49,7 @@ async def test_a_permitted_name_leads_to_its_server_and_no_other_is_asked_for_ou
         await until(lambda: len(rig.uses) == 3)
         assert rig.looked_up == ["api.bank.test"]
         assert rig.uses[0][1:4] == ("pay", "connect", f"api.bank.test:{rig.port}")
-        assert rig.refusals == ["other.test: no rule permits it", "old.bank.test: rule 'barred' forbids it"]
+        assert rig.refusals == [transcribed("other.test"), transcribed("old.bank.test", "barred")]
 
 
 @on_a_nodes_loop

@@ -162,7 +162,7 @@ def test_a_path_that_is_not_found_says_what_became_of_a_slash_in_it() -> None:
         (Server(404), {"url": URL + "/a%2Fb{{ 1 }}"}),
         (Server(404), None),
     ):
-        assert "%2F, as" not in failure(*other).text
+        assert failure(*other).text == transcribed()
 
 
 @pytest.mark.parametrize(("status", "asked_s"), [(429, 7), (503, 7), (404, 0)])

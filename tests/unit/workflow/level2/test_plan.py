@@ -341,21 +341,21 @@ def test_a_reference_to_what_cannot_have_run_is_a_problem(
 @pytest.mark.parametrize(
     ("expression", "says"),
     [
-        ("node.my-step", 'node["my-step"]'),
-        ("node.my-step * 2 - 1", 'node["my-step"]'),
-        ("node.my-step-1", 'node["my-step"]'),
-        ("node.my-step-too", 'node["my-step-too"]'),
-        ("node.1", 'node["1"]'),
-        ("node.1.total", 'node["1"]'),
-        ("node.2nd", 'node["2nd"]'),
-        ("node.my", "there is no step with this id"),
-        ("node.3", "there is no step with this id"),
+        ("node.my-step", transcribed('node["my-step"]')),
+        ("node.my-step * 2 - 1", transcribed('node["my-step"]')),
+        ("node.my-step-1", transcribed('node["my-step"]')),
+        ("node.my-step-too", transcribed('node["my-step-too"]')),
+        ("node.1", transcribed('node["1"]')),
+        ("node.1.total", transcribed('node["1"]')),
+        ("node.2nd", transcribed('node["2nd"]')),
+        ("node.my", transcribed()),
+        ("node.3", transcribed()),
     ],
 )
-def test_an_id_that_is_no_name_is_said_to_stand_in_brackets(expression: str, says: str) -> None:
+def test_an_id_that_is_no_name_is_said_to_stand_in_brackets(expression: str, says: Transcribed) -> None:
     nodes = [node(id, "number", value=1) for id in ("1", "2nd", "my-step", "my-step-too")]
     found = problems([*nodes, node("x", "set", values={"a": f"{{{{ {expression} }}}}"})])
-    assert says in found["nodes[4].data"]
+    assert found["nodes[4].data"] == says
 
 
 def test_a_difference_of_steps_is_one() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from workflow import codec
 from workflow.definition import LoadError
 from workflow.execute import run_segment_now
@@ -37,35 +37,41 @@ def begun(data: dict[str, Any]) -> SegmentResult:
 @pytest.mark.parametrize(
     ("data", "place", "text"),
     [
-        *[({"form": {name: {}}}, f"form.{name}", "needs the name") for name in ("by", "path", "output_path")],
-        ({"form": {"a": {"type": "colour"}}}, "form.a.type", "must be one of"),
-        ({"form": {"a": 1}}, "form.a", "must be an object"),
-        ({"form": {"a": {"default": "{{ 1 }}"}}}, "form", "takes no template"),
-        ({"form": {f"f{n}": {} for n in range(form_fields_max + 1)}}, "form", "limit form_fields_max"),
+        *[({"form": {name: {}}}, f"form.{name}", transcribed()) for name in ("by", "path", "output_path")],
+        ({"form": {"a": {"type": "colour"}}}, "form.a.type", transcribed()),
+        ({"form": {"a": 1}}, "form.a", transcribed()),
+        ({"form": {"a": {"default": "{{ 1 }}"}}}, "form", transcribed()),
+        ({"form": {f"f{n}": {} for n in range(form_fields_max + 1)}}, "form", transcribed("form_fields_max")),
         (
             {"form": {"a": {"required_when": "rejected"}}, "choices": ["x"]},
             "form.a.required_when",
-            "one of x",
+            transcribed(" x"),
         ),
-        ({"form": {"a": {"required_when": [{}]}}}, "form.a.required_when", "one of approved, rejected"),
-        ({"choices": []}, "choices", "must be 1 to 20"),
-        ({"choices": ["a", "a"]}, "choices[1]", "twice"),
-        ({"choices": ["timeout"]}, "choices[0]", "a port of every approval"),
-        ({"show": {str(n): n for n in range(shown_max + 1)}}, "show", "limit shown_max"),
-        ({"link": True, "needed": 2}, "link", "a link has no login"),
-        ({"link": True, "not_starter": True}, "link", "a link has no login"),
-        ({"remind": 0}, "remind", "at least 1s"),
-        ({"escalate": {"after": "1h"}}, "escalate.to", "is missing"),
-        ({"escalate": {"after": "soon", "to": ["a"]}}, "escalate.after", "must be a duration"),
-        ({"escalate": {"after": "1h", "to": []}}, "escalate.to", "1 to 100 names"),
-        ({"escalate": {"afer": "1h"}}, "escalate", "takes `after` and `to`"),
-        ({"text": "{{ secrets.KEY }}"}, "", "may read a secret"),
+        (
+            {"form": {"a": {"required_when": [{}]}}},
+            "form.a.required_when",
+            transcribed("approved", "rejected"),
+        ),
+        ({"choices": []}, "choices", transcribed("1", "20")),
+        ({"choices": ["a", "a"]}, "choices[1]", transcribed()),
+        ({"choices": ["timeout"]}, "choices[0]", transcribed()),
+        ({"show": {str(n): n for n in range(shown_max + 1)}}, "show", transcribed("shown_max")),
+        ({"link": True, "needed": 2}, "link", transcribed()),
+        ({"link": True, "not_starter": True}, "link", transcribed()),
+        ({"remind": 0}, "remind", transcribed("1s")),
+        ({"escalate": {"after": "1h"}}, "escalate.to", transcribed()),
+        ({"escalate": {"after": "soon", "to": ["a"]}}, "escalate.after", transcribed()),
+        ({"escalate": {"after": "1h", "to": []}}, "escalate.to", transcribed("1", "100")),
+        ({"escalate": {"afer": "1h"}}, "escalate", transcribed("after", "to")),
+        ({"text": "{{ secrets.KEY }}"}, "", transcribed()),
     ],
 )
-def test_a_fault_is_refused_at_load_with_its_place(data: dict[str, Any], place: str, text: str) -> None:
+def test_a_fault_is_refused_at_load_with_its_place(
+    data: dict[str, Any], place: str, text: Transcribed
+) -> None:
     with pytest.raises(LoadError) as error:
         plan_of(data)
-    assert text in error.value.text
+    assert error.value.text == text
     assert not place or error.value.problems[0].path == f"nodes[0].data.{place}"
 
 

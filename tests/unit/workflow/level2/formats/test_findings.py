@@ -42,7 +42,7 @@ TYPED = ("rows", "parse", {"input_type": "csv", "types": {"qty": "number"}})
 def test_who_counts_with_a_column_is_told_how_to_say_its_type(kind: str, data: Any, counts: bool) -> None:
     found = warnings(ROWS, ("next", kind, data))
     assert list(found) == ["nodes[1].data"] * counts
-    assert all("'next' counts with columns: say which, as in \"types\"" in text for text in found.values())
+    assert list(found.values()) == [transcribed("'next'", "types")] * len(found)
     assert warnings(TYPED, ("next", kind, data)) == {}
 
 

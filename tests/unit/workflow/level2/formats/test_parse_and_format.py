@@ -105,44 +105,45 @@ def test_xml_says_its_encoding_itself() -> None:
         (
             '{"a": 1} x',
             {"input_type": "json"},
-            "invalid JSON: line 1, column 10, at 'x': something follows the value",
+            transcribed("line 1, column 10", "'x'"),
         ),
         (
             '// of Monday\n{"a": 1}',
             {},
-            "line 1, column 1, at '// of Monday\\n{\"a\": 1': JSON has no comments",
+            transcribed("line 1, column 1", "'// of Monday\\n{\"a\": 1'"),
         ),
         (
             '// of Monday\n{"a": 1}\n{"a": 2}\n',
             {},
-            "line 1 is no JSON value of its own: JSON has no comments",
+            transcribed("line 1"),
         ),
         (
             '{"a": 1}\n{"a": 2,}\n',
             {},
-            "line 2 is no JSON value of its own: nothing follows the comma",
+            transcribed("line 2"),
         ),
-        ("sku,name,price", {}, 'such as a table of one line or column, say what, as in "input_type": "CSV"'),
-        ("[NaN]", {}, "JSON has no number NaN"),
-        ("", {}, "there is no text"),
-        ('{"a": 1}\n{"a": }', {"input_type": "JSONL"}, "line 2 is no JSON value of its own"),
-        ("a: 1\n b: 2\n", {}, "invalid input: line 2, column 3: a colon"),
-        ("a:\u00a01\nb:\n  c: 2\n", {}, "a no-break space (U+00A0) stands here"),
-        ("a: 1\na: 2\n", {}, "'a' is given twice"),
-        ("<a>\n<b></a>", {}, "invalid input: line 2, column 6: mismatched tag"),
-        ("x", {"input_type": "PDF"}, "unsupported input type: PDF (supported: AUTO, JSON, "),
+        ("sku,name,price", {}, transcribed('"input_type": "CSV"')),
+        ("[NaN]", {}, transcribed("NaN")),
+        ("", {}, transcribed()),
+        ('{"a": 1}\n{"a": }', {"input_type": "JSONL"}, transcribed("line 2")),
+        ("a: 1\n b: 2\n", {}, transcribed("line 2, column 3")),
+        ("a:\u00a01\nb:\n  c: 2\n", {}, transcribed("U+00A0")),
+        ("a: 1\na: 2\n", {}, transcribed("'a'")),
+        ("<a>\n<b></a>", {}, transcribed("line 2, column 6")),
+        ("x", {"input_type": "PDF"}, transcribed("PDF", "AUTO, JSON")),
         (
             file(b"\x81a"),
             {"input_type": "CSV"},
-            "line 1 is no text in Windows-1252 (byte 0x81): say the encoding",
+            transcribed("line 1", "Windows-1252", "0x81"),
         ),
-        (file(b"a"), {"encoding": "klingon"}, "the encoding 'klingon' is not known"),
+        (file(b"a"), {"encoding": "klingon"}, transcribed("klingon")),
     ],
 )
-def test_what_cannot_be_read_says_where_and_why(value: Any, options: Any, message: str) -> None:
+def test_what_cannot_be_read_says_where_and_why(value: Any, options: Any, message: Transcribed | str) -> None:
     with pytest.raises(StepFailed) as failed:
         parse(value, **options)
-    assert message in str(failed.value)
+    # The position of a trailing comma depends on the version of Python, so that case has no transcript.
+    assert message in str(failed.value) if isinstance(message, str) else str(failed.value) == message
 
 
 # --- format ---------------------------------------------------------------------------------------------------
