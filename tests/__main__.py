@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import shutil
 import signal
-import statistics
 import sys
 import tempfile
 import time
@@ -71,8 +70,8 @@ def main() -> int:
     else:
         default = of_kind("shard", "endurance") if arguments.soak else of_kind("tier")
         results = run_in_order(runner, [known[name] for name in arguments.names] or default)
-    if arguments.record:
-        for result in results:
+    for result in results:
+        if arguments.record and result.cpu_s:
             budget.record(result.name, result.cpu_s)
     return summarize(results, flaky_before)
 
@@ -94,7 +93,7 @@ def run_for_ci(
     """Run the suites of every CI run, and then as many shards as the time allows."""
     deadline = time.monotonic() + seconds
     results = [runner.run(suite) for suite in always]
-    slowdown = max(statistics.mean(budget.slowdown() for _ in range(100)), 1)
+    slowdown = max(budget.slowdown(rounds=100), 1)
     chosen = rotation.choose(
         shards,
         changed=rotation.changed_files(ROOT),

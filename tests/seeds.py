@@ -1,5 +1,7 @@
-"""The seed that nobody has run before. `python -m tests` draws one for its whole run, so that the second look at a
-test that failed tries what the first one did. `FRESH_SEED=N` repeats a run."""
+"""Provides a new random seed for each test run.
+
+The runner draws one seed for all tests, so a rerun of a failed test uses the same one. `FRESH_SEED=N` repeats a run.
+"""
 
 from __future__ import annotations
 

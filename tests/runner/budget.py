@@ -13,18 +13,18 @@ from pathlib import Path
 from typing import Final
 
 RECORDED: Final = Path(__file__).resolve().parents[1] / "data/cpu_times.json"
-REFERENCE_LOOP_S: Final = 0.003
+REFERENCE_LOOP_S: Final = 0.0035
 FILES_NAMED_MAX: Final = 10
 
 
-def slowdown() -> float:
+def slowdown(rounds: int = 1) -> float:
     """Run the calibration loop, and return how many times slower this machine is than the reference."""
     started = time.thread_time()
     counts: dict[str, int] = {}
-    for number in range(20_000):
+    for number in range(20_000 * rounds):
         key = str(number % 997)
         counts[key] = counts.get(key, 0) + len(key)
-    return (time.thread_time() - started) / REFERENCE_LOOP_S
+    return (time.thread_time() - started) / rounds / REFERENCE_LOOP_S
 
 
 def recorded() -> dict[str, dict[str, float]]:

@@ -55,9 +55,8 @@ class Runner:
         result = Result(suite.name)
         if suite.needs:
             installer = Path(__file__).with_name("install.sh")
-            subprocess.run(
-                [installer, *suite.needs], env={**os.environ, "PYTHON": sys.executable}, check=True
-            )
+            if subprocess.call([installer, *suite.needs], env={**os.environ, "PYTHON": sys.executable}):
+                result.failures.append(f"{suite.name}: A program that the tests need could not be installed.")
         if suite.selection:
             self._run_tests(suite, result)
         for command in suite.commands:
@@ -86,15 +85,17 @@ class Runner:
         first = self._pytest(suite, folder, [*options, *suite.selection], result)
         if first is None:
             return
-        failed = first["failed"]
+        failed = [test for test in first["failed"] if test not in first["falsified"]]
         if 0 < len(failed) <= RERUNS_MAX and all("::" in test for test in failed):
             print(
                 f"--- Rerunning the failed tests. Their first logs are in {RESULTS}/{suite.name}.", flush=True
             )
             second = self._pytest(suite, folder / "rerun", in_folder_order(failed), result)
             result.flaky = second["passed"] if second else []
-        result.failures += [test for test in failed if test not in result.flaky]
+        result.failures += [test for test in first["failed"] if test not in result.flaky]
         result.passed = len(first["passed"]) + len(result.flaky)
+        if not first["passed"] and not first["failed"]:
+            result.failures.append(f"{suite.name}: Every test was skipped.")
         result.skipped.update(first["skipped"].values())
         result.cpu_s = first["cpu_s"]
 
@@ -128,14 +129,14 @@ class Runner:
             output = process.stdout.read().strip()
             _, status, usage = os.wait4(process.pid, 0)
             process.returncode = os.waitstatus_to_exitcode(status)
-        result.cpu_s[command] = (usage.ru_utime + usage.ru_stime) / budget.slowdown()
+        result.cpu_s[command] = (usage.ru_utime + usage.ru_stime) / budget.slowdown(rounds=50)
         print(f"\n$ {command}", output if status else output.rpartition("\n")[2], sep="\n", flush=True)
         if status:
             result.failures.append(f"{suite.name}: `{command}` ended with status {process.returncode}.")
 
     def _environment(self, suite: Suite) -> dict[str, str]:
         return {
-            **os.environ,
+            **{name: value for name, value in os.environ.items() if name not in _ENVIRONMENTS["endurance"]},
             **({} if suite.coverage_of else _ENVIRONMENTS.get(suite.kind, {})),
             "PATH": f"{os.environ['PATH']}:{self._root}/build/tools/bin",
             "PYTHONDONTWRITEBYTECODE": "",  # Without cached bytecode, each new process compiles all its modules.

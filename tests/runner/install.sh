@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs that a shard needs, unless they are present: tests/runner/install.sh kafka postgres
-# Debian packages need root, and everything else goes into build/tools. If a program cannot be installed, this script
-# says so, and the tests that need it are skipped and listed in the summary.
+# Debian packages need root, and everything else goes into build/tools. The exit status is 1 if an install failed.
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit
 tools=$PWD/build/tools
@@ -114,6 +113,8 @@ airflow_examples() {
 
 node_red_examples() (cd "$folder" && tar -xzf "$(npm pack --silent @node-red/nodes@4.1.18)" package/examples)
 
+status=0
 for program; do
-  install_program "$program" || echo "Could not install $program. The tests that need it will be skipped."
+  install_program "$program" || { echo "Could not install $program." && status=1; }
 done
+exit $status

@@ -96,6 +96,7 @@ class ReportWriter:
         self._folder = folder
         self._passed: set[str] = set()
         self._failed: set[str] = set()
+        self._falsified: set[str] = set()
         self._skipped: dict[str, str] = {}
         self._cpu_s: Counter[str] = Counter()
         self._wall_s: Counter[str] = Counter()
@@ -104,6 +105,8 @@ class ReportWriter:
     def pytest_collectreport(self, report: pytest.CollectReport | pytest.TestReport) -> None:
         if report.failed:
             self._failed.add(report.nodeid)
+            if "hypothesis" in getattr(report, "keywords", ()):
+                self._falsified.add(report.nodeid)  # A rerun could pass by drawing other examples.
         elif report.skipped:
             reason = report.wasxfail if hasattr(report, "wasxfail") else report.longrepr[2]
             self._skipped[report.nodeid] = reason.removeprefix("Skipped: ")
@@ -122,6 +125,7 @@ class ReportWriter:
         report = {
             "passed": sorted(self._passed - self._failed),
             "failed": sorted(self._failed),
+            "falsified": sorted(self._falsified),
             "skipped": self._skipped,
             "slowdown": slowdown,
             "cpu_s": {file: round(seconds / slowdown, 2) for file, seconds in self._cpu_s.most_common()},

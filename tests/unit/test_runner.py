@@ -35,6 +35,10 @@ def test_fails_and_is_then_skipped():
     assert not is_first("skipped")
     pytest.skip("gone")
 
+@pytest.mark.hypothesis
+def test_property():
+    assert not is_first("property")
+
 def test_skipped():
     pytest.skip("no server")
 
@@ -47,7 +51,9 @@ def test_passes():
 def runner(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("PYTEST_ADDOPTS", f"-p xdist --strict-markers --basetemp={tmp_path}/temporary")
+    monkeypatch.setenv(
+        "PYTEST_ADDOPTS", f"-p xdist --strict-markers -o markers=hypothesis --basetemp={tmp_path}/temporary"
+    )
     monkeypatch.delenv(seeds.VARIABLE, raising=False)
     return Runner(tmp_path)
 
@@ -65,6 +71,7 @@ def test_a_failed_test_is_rerun_once_and_its_first_logs_are_saved(runner, tmp_pa
     assert failed == [
         "test_a.py::test_fails_and_is_then_skipped",
         "test_a.py::test_fails_with_its_first_seed",
+        "test_a.py::test_property",
     ]
     assert result.flaky == runner.flaky_before(suite) == ["test_a.py::test_flaky"]
     assert (result.passed, result.skipped) == (2, {"no server": 1})
@@ -74,7 +81,10 @@ def test_a_failed_test_is_rerun_once_and_its_first_logs_are_saved(runner, tmp_pa
     assert [log.read_text() for log in saved.glob("*node.log")] == ["lease lost"]
 
 
-@pytest.mark.parametrize("text", ["import missing", "", "import os\ndef test_a(): os._exit(0)"])
+@pytest.mark.parametrize(
+    "text",
+    ["import missing", "import pytest\ndef test_a(): pytest.skip()", "import os\ndef test_a(): os._exit(0)"],
+)
 def test_a_suite_fails_if_its_tests_cannot_run(runner, tmp_path, text):
     (tmp_path / "test_a.py").write_text(text)
     assert runner.run(Suite("sample", "tier", "", selection=["test_a.py"], workers=1)).failures

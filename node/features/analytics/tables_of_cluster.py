@@ -16,7 +16,7 @@ from node.cluster.background import Around
 from node.errors import OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.answering import (
-    REPAIR_WAIT_S,
+    CATCH_UP_S,
     STANDING,
     Answering,
     Given,
@@ -141,7 +141,7 @@ class TablesOfCluster:
     async def _chunks(self, voter: str, inquiry: Inquiry[Any], whose: Whose) -> AsyncGenerator[bytes, None]:
         asked = msgspec.msgpack.encode(_Asked(Raw(msgspec.msgpack.encode(inquiry)), whose))
         chunks = self.node.calls.stream(voter, ASK, asked)
-        wait_s = limits.turn_s_max + START_S_MAX + 2 * (REPAIR_WAIT_S + inquiry.s_max)
+        wait_s = limits.turn_s_max + START_S_MAX + 2 * (CATCH_UP_S + inquiry.s_max)
         try:
             while True:
                 async with asyncio.timeout(wait_s):

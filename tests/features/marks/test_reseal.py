@@ -29,7 +29,7 @@ WHO = "xyzzy73915@example.org"
 ECHO = step("echo", "expression", expression="inputs.who")
 
 
-@pytest.fixture(scope="module", params=[(), ("--encrypt-payloads",)][: 1 + IS_SOAK])
+@pytest.fixture(scope="module", params=[(), pytest.param(("--encrypt-payloads",), marks=pytest.mark.slow)])
 def served(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EmbeddedNode]:
