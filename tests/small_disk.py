@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import eventually
+
 
 @contextlib.contextmanager
 def mounted(size: str) -> Iterator[Path]:
@@ -31,7 +33,8 @@ def mounted(size: str) -> Iterator[Path]:
         try:
             yield disk
         finally:
-            subprocess.run(["umount", str(disk)], check=True)
+            # The children of a killed node may still have files open for a moment.
+            eventually(lambda: subprocess.call(["umount", str(disk)]) == 0, what="the disk to be unmounted")
     finally:
         disk.rmdir()
 

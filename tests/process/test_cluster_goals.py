@@ -116,7 +116,9 @@ def test_killing_who_has_just_decided_and_then_all_loses_no_start_and_doubles_no
     assert {name: started(cluster, name) for name in told} == told
 
 
-@in_soak
+@pytest.mark.skipif(
+    not os.environ.get("THAIYYAL_ENDURANCE"), reason="`make soak SHARD=endurance-cluster` runs it"
+)
 def test_a_breach_ends_after_its_quiet_time_and_the_next_is_told_again(cluster: Cluster) -> None:
     worker = cluster.add("w0")  # it has neither tables nor a replica
     with_goal(cluster, "twice")

@@ -48,7 +48,9 @@ def test_an_empty_condition_or_reason_sets_no_breakpoint(arguments: list[str], s
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
         done = CliRunner().invoke(
-            breakpoints.command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"]
+            breakpoints.command,
+            [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"],
+            prog_name="breakpoints",
         )
     note_command(["breakpoints"], done.output)
     assert (done.exit_code, done.output) == (2, said)

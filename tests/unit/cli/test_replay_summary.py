@@ -138,7 +138,9 @@ def test_options_that_make_no_sense_are_refused(arguments: list[str], said: Tran
     assert command is not None
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
-        result = CliRunner().invoke(command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"])
+        result = CliRunner().invoke(
+            command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"], prog_name="replay"
+        )
     note_command(["replay"], result.output)
     assert (result.exit_code, result.output) == (2, said), result.output
 
