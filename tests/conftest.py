@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from tests.embedded_node import EmbeddedNode, Tenant
 
 pytest_plugins = ["tests.transcripts"]
+pytest.register_assert_rewrite("tests.stored_data.checks")
 
 # By default, Hypothesis fails an example that takes 200 ms, which says more about the machine than about the code.
 hypothesis.settings.register_profile(

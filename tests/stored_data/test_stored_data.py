@@ -14,12 +14,12 @@ from tests import forks
 from tests.node_process import PatchedNode
 from tests.planted import serving
 from tests.releases_rig import giving
-from tests.stored_data import samples
+from tests.stored_data import (
+    checks,
+    samples,
+)
 from tests.stored_data.contents import CONTENTS, level_of
 from tests.waiting import DEADLINE_S, eventually
-
-pytest.register_assert_rewrite("tests.stored_data.checks")
-from tests.stored_data import checks  # noqa: E402
 
 pytestmark = pytest.mark.timeout(300)
 
