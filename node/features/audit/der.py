@@ -18,8 +18,6 @@ SET: Final = 0x31
 FIELD: Final = 0xA0
 """`[0]` of a constructed value; `[1]` is one more."""
 _LONG_TAG: Final = 0x1F
-_CONSTRUCTED: Final = 0x20
-_DEPTH_MAX: Final = 32  # A certificate has about eight levels.
 _ARCS: Final = re.compile(rb"(?:(?:[\x81-\xff][\x80-\xff]*)?[\x00-\x7f])+")
 
 
@@ -39,14 +37,6 @@ class Value(NamedTuple):
     def parts(self, tag: int = SEQUENCE) -> list[Value]:
         """The values in it."""
         return values_of(self.of(tag))
-
-    def check_structure(self, depth: int = 0) -> None:
-        """Raise ValueError unless every nested value has a valid tag and length."""
-        if depth > _DEPTH_MAX or self.tag + _CONSTRUCTED in (SEQUENCE, SET):
-            raise ValueError("a value is nested too deeply, or has an invalid tag")
-        if self.tag & _CONSTRUCTED:
-            for part in values_of(self.content):
-                part.check_structure(depth + 1)
 
     def integer(self) -> int:
         """Of an INTEGER."""

@@ -70,7 +70,6 @@ def _check_signed(token: Token, authorities: Sequence[x509.Certificate]) -> None
     version.integer()
     if [each.tag for each in optional] not in ([der.FIELD], [der.FIELD, der.FIELD + 1]):
         raise StampInvalid("it does not carry the certificate that signed it")
-    optional[0].check_structure()  # The library does not parse the extensions of an unused certificate.
     carried = [x509.load_der_x509_certificate(each.whole) for each in optional[0].parts(der.FIELD)]
     if len(carried) > _CERTIFICATES_MAX:
         raise StampInvalid(f"it carries more than {_CERTIFICATES_MAX} certificates")

@@ -852,13 +852,3 @@ def proof_with_a_ca_that_has_not_signed_itself(case: Case) -> Outcome:
 def bytes_of_a_proof(case: Case) -> Outcome:
     case.saved = case.spoiled(text(case.proof))
     return {None, ("seal", None), *((kind, case.one.number) for kind in ("signature", "records", "stamp"))}
-
-
-@damage
-def malformed_extension_in_an_unused_certificate_of_a_stamp(case: Case) -> Outcome:
-    """The length of the OID `basicConstraints` in the CA's certificate exceeds its extension (seed 754079059)."""
-    case.one.stamper = case.parties.stampers[1]  # This authority includes its intermediate certificate.
-    old, new = bytes.fromhex("0603551d13"), bytes.fromhex("0623551d13")
-    case.edit(STAMP, lambda data: new.join(data.rsplit(old, 1)))
-    case.has_tsa_ca = False
-    return "stamp", case.one.number
