@@ -311,6 +311,7 @@ async def test_starts_survive_links_that_break(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("what", ["transfer", "isolate"])
+@pytest.mark.slow
 async def test_starts_survive_changes_of_leader_over_real_links(tmp_path: Path, what: str) -> None:
     meshes: dict[str, Mesh] = {}
     real: list[Calls] = []

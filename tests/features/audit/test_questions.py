@@ -193,6 +193,7 @@ async def test_a_history_that_another_voter_knows_otherwise_is_not_signed(rig, i
             checked(await exported(rig, ExportHistory(view.id)), identity)
 
 
+@pytest.mark.slow
 async def test_without_a_key_nothing_is_exported(rig):
     rig.engine.signer = None
     with pytest.raises(Unavailable, match="no key"):
