@@ -64,6 +64,7 @@ class TimeAuthority:
         purposes: tuple[x509.ObjectIdentifier, ...] = (ExtendedKeyUsageOID.TIME_STAMPING,),
         between: bool = False,
         between_is_ca: bool = True,
+        between_extensions: tuple[x509.ExtensionType, ...] = (),
     ) -> None:
         """`key`, `valid` and `purposes` are of the certificate that signs. `between`: a second CA has issued that."""
         self.away = False
@@ -81,7 +82,13 @@ class TimeAuthority:
         if between:
             root_key, issuer_key = issuer_key, ec.generate_private_key(ec.SECP256R1())
             issuer = _certificate(
-                "Time CA 2", issuer_key, root, root_key, ALWAYS, None if between_is_ca else ()
+                "Time CA 2",
+                issuer_key,
+                root,
+                root_key,
+                ALWAYS,
+                None if between_is_ca else (),
+                *between_extensions,
             )
             self._between = [issuer]
         # Of two values DER wants the shorter first, and OpenSSL sends the signer's first.
@@ -213,6 +220,7 @@ def _certificate(
     issuer_key: Key,
     valid: tuple[datetime, datetime],
     purposes: tuple[x509.ObjectIdentifier, ...] | None,
+    *critical_extensions: x509.ExtensionType,
 ) -> x509.Certificate:
     """`purposes` None: of a CA."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -221,4 +229,6 @@ def _certificate(
     ).add_extension(x509.BasicConstraints(ca=purposes is None, path_length=None), critical=True)
     if purposes:
         builder = builder.add_extension(x509.ExtendedKeyUsage(purposes), critical=True)
+    for each in critical_extensions:
+        builder = builder.add_extension(each, critical=True)
     return builder.sign(issuer_key, hashes.SHA256())

@@ -36,6 +36,14 @@ _UNDERSTOOD: Final = (
     x509.CertificatePolicies,
 )
 """Extensions that may be critical."""
+_KNOWN_TO_OPENSSL: Final = {
+    *(der.oid(f"2.5.29.{arc}") for arc in (15, 17, 19, 30, 31, 32, 33, 36, 37, 54)),
+    *(der.oid(f"1.3.6.1.5.5.7.{arcs}") for arcs in ("1.7", "1.8", "1.14", "48.1.5")),
+    der.oid("2.16.840.1.113730.1.1"),
+}
+"""OpenSSL allows these extensions to be critical (`X509_supported_extension`)."""
+_NAME_TAGS: Final = bytes.fromhex("03 0c 12 13 14 16 1c 1e")
+"""Both OpenSSL and `cryptography` can read these string types in a name."""
 _CERTIFICATES_MAX: Final = 16
 _UNREADABLE: Final = (
     ValueError,
@@ -73,8 +81,8 @@ def _check_signed(token: Token, authorities: Sequence[x509.Certificate]) -> None
     carried = [x509.load_der_x509_certificate(each.whole) for each in optional[0].parts(der.FIELD)]
     if len(carried) > _CERTIFICATES_MAX:
         raise StampInvalid(f"it carries more than {_CERTIFICATES_MAX} certificates")
-    for each in carried:  # names are decoded only when they are asked for
-        _ = each.subject, each.issuer
+    for each in carried:
+        _check_encoding(each)
     (signer_info,) = signers.parts(der.SET)
     version, signer_id, algorithm, attributes, signed_by, signature, *unsigned = signer_info.parts()
     version.integer()
@@ -96,13 +104,30 @@ def _check_signed(token: Token, authorities: Sequence[x509.Certificate]) -> None
         raise StampInvalid("its signature is of another time or digest than it says")
     _check_named(signer, said)
     _check_purpose(signer)
-    _check_trusted(signer, carried, authorities or [signer], datetime.fromtimestamp(token.at_ms // 1000, UTC))
+    at = datetime.fromtimestamp(token.at_ms // 1000, UTC)
+    _check_trusted(signer, carried, authorities or [signer], at)
+    if not authorities:
+        _check_carried_issuer(signer, carried, at)
+
+
+def _check_encoding(certificate: x509.Certificate) -> None:
+    """Reject malformed names and key parameters that `cryptography` tolerates."""
+    _names = certificate.subject, certificate.issuer  # Names are decoded only when they are accessed.
+    fields = der.value_of(certificate.tbs_certificate_bytes).parts()
+    _, issuer, _, subject, key = (each.parts() for each in fields if each.tag == der.SEQUENCE)
+    if any(each.tag not in (der.NULL, der.OID, der.SEQUENCE) for each in key[0].parts()):
+        raise ValueError("the parameters of a key are malformed")
+    for part in (*issuer, *subject):
+        if any(each.parts()[1].tag not in _NAME_TAGS for each in part.parts(der.SET)):
+            raise ValueError("a name contains a value that is not a string")
 
 
 def _name_of(algorithm: der.Value) -> bytes:
     name, *parameters = algorithm.parts()
     if len(parameters) > 1:
         raise ValueError("an algorithm has one value for its parameters")
+    if any(each.tag != der.SEQUENCE and each.whole != der.encode(der.NULL) for each in parameters):
+        raise ValueError("the parameters of an algorithm are malformed")
     return name.oid()
 
 
@@ -191,17 +216,43 @@ def _check_trusted(
     raise StampInvalid("it was made by another authority than was given with --tsa-ca")
 
 
+def _check_carried_issuer(
+    signer: x509.Certificate, carried: Sequence[x509.Certificate], at: datetime
+) -> None:
+    """Check the signer's issuer if the stamp carries it, as OpenSSL does even when it trusts the signer."""
+    issuers = [each for each in carried if _has_signed(each, signer)]
+    if issuers and not any(
+        _is_valid(each, at) and _critical_oids(each) <= _KNOWN_TO_OPENSSL for each in issuers
+    ):
+        raise StampInvalid(
+            "its CA certificate was not valid at the time, or has an unknown critical extension"
+        )
+
+
+def _critical_oids(certificate: x509.Certificate) -> set[bytes]:
+    """List the critical extensions without decoding their values, which OpenSSL reads more leniently."""
+    last = der.value_of(certificate.tbs_certificate_bytes).parts()[-1]
+    extensions = der.value_of(last.content).parts() if last.tag == der.FIELD + 3 else []
+    return {name.whole for name, *critical, _ in (each.parts() for each in extensions) if critical}
+
+
 def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
     return (
         certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
     )  # the end as OpenSSL has it
 
 
-def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: int) -> bool:
-    """And was allowed to, with so many CAs between it and the signer."""
+def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
     except (*_UNREADABLE, InvalidSignature):
+        return False
+    return True
+
+
+def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: int) -> bool:
+    """And was allowed to, with so many CAs between it and the signer."""
+    if not _has_signed(issuer, certificate):
         return False
     limits, usage = _extension(issuer, x509.BasicConstraints), _extension(issuer, x509.KeyUsage)
     if limits is None:

@@ -16,10 +16,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from node.features.audit import der
+from node.features.audit.stamp_format import read_stamp
 from tests.features.audit.archives import (
     BEGIN,
     CLUSTER,
@@ -67,6 +69,8 @@ class Parties:
             ),
         ]
         self.stranger = TimeAuthority(directory / "stranger")
+        names = x509.NameConstraints([x509.DNSName("example.org")], None)
+        self.constrained = TimeAuthority(directory / "constrained", between=True, between_extensions=(names,))
         stamping, serving = ExtendedKeyUsageOID.TIME_STAMPING, ExtendedKeyUsageOID.SERVER_AUTH
         self.unfit = [
             TimeAuthority(directory / "expired", valid=(ALWAYS[0], datetime(2020, 1, 1, tzinfo=UTC))),
@@ -686,6 +690,80 @@ def a_name_in_a_stamp_that_its_signature_does_not_cover(case: Case) -> Outcome:
     old, new = case.choose((b"Time CA", b"time CA"), (b"Time CA 2", b"\xffime CA 2"))
     case.edit(STAMP, lambda data: new.join(data.rsplit(old, 1)))
     return {None, ("stamp", case.one.number)}
+
+
+def _replace_in_stamp(case: Case, old: bytes, new: bytes) -> Verdict:
+    """Replace the last match in a stamp that carries an intermediate CA, and check it without `--tsa-ca`."""
+    case.one.stamper, case.has_tsa_ca = case.parties.stampers[1], False
+    assert old in case.files[case.one.name(STAMP)]
+    case.edit(STAMP, lambda data: new.join(data.rsplit(old, 1)))
+    return "stamp", case.one.number
+
+
+@damage
+def intermediate_with_an_unknown_critical_extension(case: Case) -> Outcome:
+    return _replace_in_stamp(case, der.oid("2.5.29.19"), der.oid("2.5.29.3"))
+
+
+@damage
+def intermediate_expired(case: Case) -> Outcome:
+    return _replace_in_stamp(case, b"21010101000000Z", b"20010101000000Z")
+
+
+@damage
+def intermediate_with_a_ber_boolean(case: Case) -> Outcome:
+    return _replace_in_stamp(case, bytes.fromhex("0101ff0405"), bytes.fromhex("0101fe0405"))
+
+
+@damage
+def intermediate_with_a_constructed_octet_string(case: Case) -> Outcome:
+    return _replace_in_stamp(case, bytes.fromhex("0101ff0405"), bytes.fromhex("0101ff2405"))
+
+
+@damage
+def intermediate_with_an_unknown_version(case: Case) -> Outcome:
+    return _replace_in_stamp(case, bytes.fromhex("a003020102"), bytes.fromhex("a003020103"))
+
+
+@damage
+def intermediate_with_a_curve_that_is_not_an_oid(case: Case) -> Outcome:
+    return _replace_in_stamp(
+        case, bytes.fromhex("06082a8648ce3d030107"), bytes.fromhex("04082a8648ce3d030107")
+    )
+
+
+@damage
+def intermediate_with_an_unknown_key_type_and_malformed_parameters(case: Case) -> Outcome:
+    return _replace_in_stamp(case, bytes.fromhex("2a8648ce3d020106"), bytes.fromhex("2a8648ce3d0205a9"))
+
+
+@damage
+def intermediate_with_a_name_of_an_unknown_type(case: Case) -> Outcome:
+    return _replace_in_stamp(case, b"\x0c\x07Time CA", b"\x0d\x07Time CA")
+
+
+@damage
+def intermediate_with_a_name_that_is_an_octet_string(case: Case) -> Outcome:
+    return _replace_in_stamp(case, b"\x0c\x07Time CA", b"\x04\x07Time CA")
+
+
+@damage
+def intermediate_with_an_unused_bit_set(case: Case) -> Outcome:
+    certificates = read_stamp(case.parties.stampers[1].stamp_at(bytes(32), BEGIN)).signed_data[3]
+    signature = certificates.parts(der.FIELD)[-1].parts()[-1].content
+    return _replace_in_stamp(case, signature, b"\x01" + signature[1:-1] + b"\x01")
+
+
+@damage
+def intermediate_with_critical_name_constraints_is_accepted(case: Case) -> Outcome:
+    case.one.stamper, case.has_tsa_ca = case.parties.constrained, False
+    return None
+
+
+@damage
+def stamp_with_malformed_algorithm_parameters(case: Case) -> Outcome:
+    name = der.oid("1.2.840.113549.1.1.1")
+    return _replace_in_stamp(case, name + der.encode(der.NULL), name + der.encode(der.BOOLEAN))
 
 
 @damage

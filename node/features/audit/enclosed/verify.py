@@ -54,6 +54,7 @@ PROOF = {
 AUTHORITY = {"certificate": str, "vouched": (dict, type(None))}
 HERE, MISSING, ELSEWHERE = "audit-segment", "audit-missing", "audit-elsewhere"
 NODE = b"thaiyyal:node:"
+CERTIFICATE_TAGS = bytes.fromhex("01 02 03 04 05 06 0c 12 13 14 16 17 18 1c 1e 30 31 81 82 a0 a1 a2 a3")
 
 # Object identifiers, as they stand in DER.
 ALTERNATIVE_NAMES = bytes.fromhex("551d11")
@@ -453,6 +454,10 @@ def check_stamp(der: bytes, segment: dict[str, Any], tsa_cas: list[bytes]) -> in
     require(signed_data[3].tag == 0xA0, "the stamp has no certificate")
     signer_info = inside(inside(signed_data[-1])[0])
     require(signer_info[3].tag == 0xA0, "the stamp has no signed attributes")
+    for used in (*inside(signed_data[1]), signer_info[2], signer_info[4]):
+        require(all(p.tag == 0x30 or p.der == b"\5\0" for p in inside(used)[1:]), "an algorithm is malformed")
+    for certificate in inside(signed_data[3]):
+        check_carried_certificate(certificate)
     signer = signer_info[1].content  # issuer and serial number
     carried = [c.der for c in inside(signed_data[3]) if read_certificate(c.der).id == signer]
     require(carried, "the stamp does not carry the certificate that it names")
@@ -546,6 +551,22 @@ def check_der(element: Element) -> None:
     require(element.tag not in (0x10, 0x11), "it is not DER")
     for inner in inside(element) if element.tag & 0x20 else ():
         check_der(inner)
+
+
+def check_carried_certificate(certificate: Element) -> None:
+    """Reject malformed fields that openssl tolerates."""
+    problem = "a certificate in the stamp is malformed"
+    version = inside(inside(certificate)[0])[0]
+    require(version.tag != 0xA0 or version.content == b"\2\1\2", problem)
+    key_algorithm = inside(read_certificate(certificate.der).key)[0]
+    require(all(part.tag in (0x05, 0x06, 0x30) for part in inside(key_algorithm)), problem)
+    pending = [certificate]
+    while pending:
+        tag, content, _ = pending.pop()
+        require(tag in CERTIFICATE_TAGS, problem)
+        require(tag != 0x01 or content == b"\xff", problem)  # DER omits a BOOLEAN that is false by default.
+        require(tag != 0x03 or content[-1] % (1 << content[0]) == 0, problem)  # Unused bits must be zero.
+        pending += elements(content) if tag & 0x20 else []
 
 
 def read_certificate(der: bytes) -> Certificate:
