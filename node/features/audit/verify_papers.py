@@ -178,7 +178,8 @@ def taken_on_trust(cluster: str, found: Sequence[tuple[x509.Certificate, Seal | 
 def stamped_at(stamp: bytes, segment: Statement, authorities: Sequence[x509.Certificate]) -> int:
     """The time of a segment's stamp, cut to whole seconds. Raises Fault."""
     try:
-        at = check_stamp(stamp, segment.digest(), authorities).at_ms // 1000 * 1000
+        token = check_stamp(stamp, segment.digest(), authorities, check_issuer=not authorities)
+        at = token.at_ms // 1000 * 1000
     except StampInvalid as error:
         raise Fault("stamp", f"its time stamp does not hold: {error}") from None
     if segment.until - at > _EARLY_MS_MAX:

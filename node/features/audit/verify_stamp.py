@@ -57,23 +57,26 @@ _UNREADABLE: Final = (
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
-def check_stamp(answer: bytes, digest: bytes, authorities: Sequence[x509.Certificate]) -> Token:
+def check_stamp(
+    answer: bytes, digest: bytes, authorities: Sequence[x509.Certificate], *, check_issuer: bool = False
+) -> Token:
     """What a `TimeStampResp` for this digest says. Without `authorities` anybody may have made it.
 
-    Raises StampInvalid.
+    `check_issuer` also checks the carried certificate of the signer's issuer. A node does not, so that it continues to
+    accept the stamps that earlier releases stored. Raises StampInvalid.
     """
     token = read_stamp(answer)
     if token.digest != digest:
         raise StampInvalid("it is of another digest")
     try:
         with warnings.catch_warnings(action="ignore"):  # of what is odd in the certificates of others
-            _check_signed(token, authorities)
+            _check_signed(token, authorities, check_issuer)
     except _UNREADABLE as error:
         raise StampInvalid("its signature or a certificate in it cannot be read") from error
     return token
 
 
-def _check_signed(token: Token, authorities: Sequence[x509.Certificate]) -> None:
+def _check_signed(token: Token, authorities: Sequence[x509.Certificate], check_issuer: bool) -> None:
     version, algorithms, _, *optional, signers = token.signed_data
     version.integer()
     if [each.tag for each in optional] not in ([der.FIELD], [der.FIELD, der.FIELD + 1]):
@@ -106,7 +109,7 @@ def _check_signed(token: Token, authorities: Sequence[x509.Certificate]) -> None
     _check_purpose(signer)
     at = datetime.fromtimestamp(token.at_ms // 1000, UTC)
     _check_trusted(signer, carried, authorities or [signer], at)
-    if not authorities:
+    if check_issuer:
         _check_carried_issuer(signer, carried, at)
 
 
