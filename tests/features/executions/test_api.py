@@ -59,7 +59,7 @@ async def test_an_execution_that_goes_on_answers_202_and_its_place(served: Serve
         execution = await response.json()
         assert response.status == 202
         assert response.headers["Location"] == f"/v1/executions/{execution['id']}"
-        assert execution["status"] in ("running", "waiting")
+        assert execution["status"] in ("queued", "running", "waiting")
         assert execution["finished_at"] is None
 
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import time
 
 import pytest
 
+from node.features.rules.background import REMEMBER_S
 from tests.cluster_process import running_cluster
 from tests.features.analytics.hands import wait_fresh
 from thaiyyal import ApiError, SyncClient
@@ -43,5 +45,7 @@ def test_the_work_of_another_tenant_is_replayed_and_not_told_and_a_hidden_workfl
                 acme.access.put_rules(
                     '@id("no") forbid (principal, action == Action::"executions:read", resource == Workflow::"order");'
                 )
+                # A voter applies new rules at once. A worker caches the old ones for up to REMEMBER_S.
+                time.sleep(0 if asked is voter else REMEMBER_S)
                 with pytest.raises(ApiError, match="may not"):
                     acme.optimizing.what_if("order", slots=2)
