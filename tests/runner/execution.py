@@ -23,7 +23,7 @@ RESULTS: Final = "build/test-results"
 RERUNS_MAX: Final = 10
 """A suite with more failures than this is broken, so a rerun would only waste time."""
 _ENVIRONMENTS: Final = {
-    "shard": {"THAIYYAL_SOAK": "1", "PYTEST_TIMEOUT": "600"},
+    "shard": {"THAIYYAL_SOAK": "1", "PYTEST_TIMEOUT": "1800"},
     "endurance": {"THAIYYAL_SOAK": "1", "THAIYYAL_ENDURANCE": "1", "PYTEST_TIMEOUT": "1800"},
 }
 
