@@ -31,7 +31,7 @@ $(RUN_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
 	@touch $@
 
 $(TEST_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
-	@echo "installing, with what the tests want (about 30 s, once)"
+	@echo "Installing the test dependencies (about a minute, once)"
 	@$(BIN)/pip install --disable-pip-version-check -q -c requirements.lock -e '.[test]'
 	@touch $@ $(RUN_STAMP)
 

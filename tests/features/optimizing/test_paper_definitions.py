@@ -106,7 +106,8 @@ PAIRS = {
         branching(tries(2), computes("more")),
     ),
     "loops in loops that no longer tolerate a failure": (nested(1), nested(0)),
-    "the same that do, and go on where nothing was recorded": (nested(0), nested(1)),
+    # The outcomes of unrecorded items are sampled from other executions, so both cells of a row may fail.
+    "the same that do, and go on where nothing was recorded": (nested(0), nested(2)),
     "guards": (guarded(2), guarded(4)),
     "level 1": (level1(), level1(step("more", "visualization", mode="text"))),
 }
