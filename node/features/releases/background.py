@@ -12,6 +12,7 @@ from node.beat import until_beat
 from node.caller import ITSELF, Caller
 from node.cluster.background import Around, Part
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.canary import verdict_to_propose
 from node.coordinator.run import judge
 from node.coordinator.run.commands.releases import CountSlow, DropCounts, JudgeRelease, SetSlow
 from node.coordinator.state.releases import Release
@@ -86,7 +87,7 @@ async def _count_slow(leader: Coordinator, key: str, release: Release) -> None:
 
 
 async def _judge(leader: Coordinator, key: str, release: Release) -> None:
-    action, why = judge.verdict_in(leader.state, key, release, leader.cluster_clock.now())
+    action, why = verdict_to_propose(leader.state, key, release, leader.cluster_clock.now())
     if not action:
         return
     tenant, id = name_of(key)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.cluster.questions import Change, OnceKey, Question
 from node.coordinator.engine import Compatibility
 from node.coordinator.leader.callers import compatibility
+from node.coordinator.leader.canary import verdict_to_propose
 from node.coordinator.leader.registry import registered
 from node.coordinator.leader.releasing import Asked as Asked
 from node.coordinator.leader.releasing import LabelMove, payload_of
@@ -194,7 +195,7 @@ def _view(leader: Coordinator, workflow_id: str, workflow: Workflow) -> LabelsVi
         during, new = judge.counted(leader.state, key, release)
         old, waits_for = judge.compared_with(release, during), ""
         if not release.ended_at:
-            action, why = judge.verdict_in(leader.state, key, release, leader.cluster_clock.now())
+            action, why = verdict_to_propose(leader.state, key, release, leader.cluster_clock.now())
             waits_for = "its next move, which is due" if action else why
         view = ReleaseView(release, old, new, old.judged - during.judged, waits_for)
     return LabelsView(

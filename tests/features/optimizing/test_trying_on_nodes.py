@@ -21,8 +21,12 @@ soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="it waits 
 OPTIONS = ("--slots", "1", "--load", "tests.features.optimizing.tried_steps")
 RETRY = {"max_attempts": 3, "initial_interval_s": 0.001, "max_interval_s": 0.001}
 ORDER = flow(step("quote", "quote_as_told", {"retry": RETRY, "timeout_s": 5}, mood="{{ inputs.mood }}"))
-TERMS = {"steps": [10, 50], "every_s": 1, "min": 10}
+TERMS = {"steps": [10, 50], "every_s": 1, "min": 10, "by_key": "inputs.customer"}
 USUAL = ["broken", "well"] * 30
+"""Each pair belongs to one customer, so exactly half of each version's executions fail.
+
+With a random split, the canary analysis would occasionally roll back a version that is just as good.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +37,8 @@ def served(tmp_path_factory):
 
 def run(client, id, moods):
     """How many each version has got."""
-    ended = client.batch([Start(workflow_id=id, inputs={"mood": mood}) for mood in moods], wait_s=60)
+    inputs = [{"mood": mood, "customer": number // 2} for number, mood in enumerate(moods)]
+    ended = client.batch([Start(workflow_id=id, inputs=each) for each in inputs], wait_s=60)
     return Counter(x.workflow_version for x in ended)
 
 

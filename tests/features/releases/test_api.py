@@ -6,6 +6,7 @@ import pytest
 
 from node.api.router import FOUND, Route
 from node.coordinator.leader import registry
+from node.coordinator.state.releases import release_s_max
 from node.features.releases import api
 from node.features.releases.background import look
 from tests.decisions_rig import ask, deciding
@@ -202,6 +203,38 @@ async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, ar
     assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 3)
     assert await gets(art) == 1
     assert not node.level2.engine.state.release_counts
+
+
+@pytest.mark.parametrize("ending", ["the old executions succeed", "the release expires"])
+async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_may_still_fail(
+    node, art, ending
+):
+    async def status():
+        await look(leader)
+        return (await art.releases.labels("order")).release.status
+
+    leader = node.level2.engine
+    starts = [Start(workflow_id="order", inputs={"customer": n}) for n in range(40)]
+    await register(art, giving(1) | {"nodes": [{"id": "a", "type": "wait_signal", "data": {"name": "go"}}]})
+    for x in await art.batch(starts[:20]):
+        await art.terminate(x.id)
+    await register(art, FAILS, hold=True)
+    await art.releases.release("order@4", steps=[50], by_key="inputs.customer")
+    started = await art.batch(starts)
+    for x in started:
+        if x.workflow_version == 4:
+            await leader.get(x.id, wait_s=20)
+    assert await status() == "running"
+    assert (await art.releases.labels("order")).release.waits_for == transcribed("3", "4")
+
+    if ending == "the release expires":
+        leader.cluster_clock.not_before(leader.cluster_clock.now() + release_s_max)
+    else:
+        for x in started:
+            if x.workflow_version == 3:
+                await art.signal(x.id, "go")
+                await leader.get(x.id, wait_s=20)
+    assert await status() == "turned_back"
 
 
 async def test_callers_that_break_are_named_and_force_goes_on(art):

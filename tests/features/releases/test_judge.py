@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from node.coordinator.leader.canary import may_catch_up
 from node.coordinator.run.judge import compared_with, release_s_max, slow_after_s, verdict, wilson
 from node.coordinator.state.releases import HELD, Release, Tally, Terms
 from tests.transcripts import transcribed
@@ -45,6 +46,21 @@ def test_a_release_grows_stays_or_turns_back(old, new, now, action, why):
     found = verdict(RELEASE, old, new, now, now)
     assert found.action == action
     assert found.why == why
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "earlier", "is_postponed"),
+    [
+        pytest.param(Tally(20, under_way=30), Tally(4, 6), Tally(30, 30), True, id="still retrying"),
+        pytest.param(Tally(48, under_way=2), Tally(4, 6), Tally(30, 30), False, id="too few are running"),
+        pytest.param(Tally(20, under_way=30), Tally(4, 6), Tally(59, 1), False, id="it rarely failed"),
+        pytest.param(Tally(20, under_way=30), Tally(4, 6), Tally(), False, id="no history"),
+        pytest.param(Tally(20, under_way=30), Tally(0, 10), Tally(30, 30), False, id="worse in any case"),
+    ],
+)
+def test_a_rollback_is_postponed_only_if_the_old_version_may_fail_as_often(old, new, earlier, is_postponed):
+    assert verdict(RELEASE, old, new, 1, 1).action == "turn_back"
+    assert may_catch_up(old, new, earlier) == is_postponed
 
 
 def test_a_held_release_grows_no_more_and_still_turns_back():

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec.structs import replace
 
 from node.caller import ITSELF, Caller, acting_as
+from node.coordinator.leader.canary import verdict_to_propose
 from node.coordinator.run import judge
 from node.coordinator.state.releases import DRAWS, Release
 from node.coordinator.state.tables import encode
@@ -96,7 +97,7 @@ class Watching:
             if trying.release:
                 return "its outcome to be recorded"
             return "its release to begin" + (f": {self._failed[key][1]}" if key in self._failed else "")
-        action, why = judge.verdict_in(state, key, release, now)
+        action, why = verdict_to_propose(state, key, release, now)
         if why == judge.THE_PROMISE:
             asked = self._asked.get(key)
             if key in self._failed:
