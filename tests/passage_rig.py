@@ -186,7 +186,9 @@ async def passage(rules: str, language: Settings = LOCAL, **settings: Any) -> As
         async with asyncio.timeout(DEADLINE_S):
             while rig.writers or rig.passage.open_connections:
                 while rig.writers:
+                    writer = rig.writers.pop()
                     with contextlib.suppress(RuntimeError):
-                        rig.writers.pop().transport.abort()
+                        writer.transport.abort()
+                    writer.close()  # In uvloop, an aborted transport does not count as closing yet.
                 await asyncio.sleep(0.002)
     assert rig.door.connections == 0

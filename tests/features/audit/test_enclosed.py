@@ -6,6 +6,7 @@ import ast
 import base64
 import gzip
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -210,7 +211,7 @@ def test_the_file_alone_finds_an_archive_sound_and_says_what_it_could_not_check(
         [sys.executable, "-IS", alone, archive.path], capture_output=True, text=True, check=True
     )
     first, *notes = ended.stdout.splitlines()
-    assert first.startswith("segments 1 to 3 are sound: records 1 to 15; last outside time 20")
+    assert first == transcribed(1, 3, 15)
     assert [word for word in ("--ca", "--tsa-ca", "behind 3") if word not in "".join(notes)] == []
     ast.parse(Path(alone).read_text(), feature_version=(3, 9))
 
@@ -372,7 +373,7 @@ def test_wrong_options_are_no_verdict(options, original, capsys):
 
 def test_without_openssl_there_is_no_verdict(original, tmp_path):
     command = [sys.executable, verify.__file__, original.path]
-    ended = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
+    ended = subprocess.run(command, env=os.environ | {"PATH": str(tmp_path)}, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout) == (2, "")
     assert ended.stderr == transcribed()
 
