@@ -7,6 +7,7 @@ import pytest
 from tests.cluster_process import running_cluster
 from tests.node_process import node, run_cli
 from tests.releases_rig import FAILS, HANGS, STICKS, giving
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
@@ -21,6 +22,9 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
         assert done.returncode == status, done.stderr
         return done.stdout + done.stderr
 
+    def json_of(*arguments):
+        return json.JSONDecoder().raw_decode(command(*arguments, "--json"))[0]  # Ignores standard error.
+
     def start(id, count):
         return client.batch([Start(workflow_id=id)] * count, wait_s=20 if id in ("good", "fails") else 0)
 
@@ -31,15 +35,14 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
         for id, payload in NEW.items():
             client.register_workflow(giving(1), workflow_id=id)
             (tmp_path / "new.json").write_text(json.dumps(payload))
-            assert f"{id} version 2" in command(
-                "workflows", "register", str(tmp_path / "new.json"), "--id", id, "--hold"
-            )
+            staged = json_of("workflows", "register", str(tmp_path / "new.json"), "--id", id, "--hold")
+            assert (staged["id"], staged["version"]) == (id, 2)
             command("workflows", "release", f"{id}@2", "--steps", "50%,100%", "--every", "1s")
-        assert "good version 2" in command("run", "--id", "good@2", "-i", "customer=test")
+        pinned = json_of("run", "--id", "good@2", "-i", "customer=test")
+        assert (pinned["workflow_id"], pinned["workflow_version"]) == ("good", 2)
         assert "data.expression" in command("workflows", "diff", "good", "good@2")
-        assert "no node can run it" in command(
-            "workflows", "register", str(tmp_path / "new.json"), "--on", "code=7"
-        )
+        unplaced = command("workflows", "register", str(tmp_path / "new.json"), "--on", "code=7")
+        assert unplaced == transcribed("--labels code=7")
         (folder := tmp_path / "workflows").mkdir()
         (folder / "filed.json").write_text(json.dumps(giving(1)))
         client.delete_workflow("new")
@@ -63,13 +66,13 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
             assert {x.workflow_version for x in start(id, 20)} == {1}
         eventually(lambda: release("good").status == "completed", what="good completes")
         assert {x.final_output for x in start("good", 20)} == {2}
-        idle = command("workflows", "labels", "idle")
-        assert "step 1 of 2" in idle
-        assert "waits for executions of version 2: 0 of 30 are judged, none has started" in idle
+        idle = release("idle")
+        assert (idle.status, idle.step, idle.new.judged, idle.new.under_way) == ("running", 0, 0, 0)
+        summary, _moves = command("workflows", "labels", "idle").split("\n\n")
+        assert summary == transcribed(idle.waits_for)
 
-        assert "good@live: version 1\nversion 2 is turned back" in command(
-            "workflows", "rollback", "good", "--reason", "wrong\x1b[2J tax"
-        )
+        rolled_back = command("workflows", "rollback", "good", "--reason", "wrong\x1b[2J tax")
+        assert rolled_back == transcribed("good@live", 1, 2)
         assert "wrong [2J tax" in command("workflows", "labels", "good")
         log = command("audit", "list", "--target", "good")
         assert [log.count(action) for action in ("releaseWorkflow", "judgeRelease", "rollBackWorkflow")] == [

@@ -20,12 +20,14 @@ from typing import Any
 import pytest
 
 from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
+from cli import exits
 from node.coordinator.state.levels import LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster
 from tests.described_packages import one_step
 from tests.node_process import ROOT, NodeProcess
 from tests.stored_data import checks, contents
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal.client import Start
@@ -277,6 +279,12 @@ def future(tmp_path: Path) -> Release:
     return future
 
 
+def start_failure(node: NodeProcess) -> tuple[int, str]:
+    """Wait until the node exits. Return its exit status and its output without the JSON log lines."""
+    status = node.wait()
+    return status, "\n".join(line for line in node.log_text().splitlines() if not line.startswith("{"))
+
+
 def test_once_the_level_has_risen_a_version_before_neither_starts_nor_joins_and_says_why(
     tmp_path: Path, future: Release
 ) -> None:
@@ -287,21 +295,17 @@ def test_once_the_level_has_risen_a_version_before_neither_starts_nor_joins_and_
         eventually(lambda: level(first) == (LEVEL + 1, LEVEL + 1, []), what="the level rises")
         old = cluster.add("w0", start=False)
         old.launch()
-        assert old.wait() != 0
-        assert f"speaks feature levels up to {LEVEL}, the cluster has level {LEVEL + 1}" in old.log_text()
+        assert start_failure(old) == (exits.USAGE, transcribed(LEVEL, LEVEL + 1))
         worker = future.run(cluster.add("w1", start=False)).start()
         cluster.note("w1")
 
         assert worker.stop() == 0
         upgrade(worker).launch()  # back to the version before: it has no log, and hears it from the leader
-        assert worker.wait() != 0
-        assert f"this version speaks levels up to {LEVEL}" in worker.log_text()
+        assert start_failure(worker) == (exits.DATA_UNUSABLE, transcribed(LEVEL, LEVEL + 1))
 
         assert first.stop() == 0
         upgrade(first).launch()
-        assert first.wait() != 0
-        assert f"the cluster has feature level {LEVEL + 1}" in first.log_text()
-        assert "nothing in it was changed" in first.log_text()
+        assert start_failure(first) == (exits.DATA_UNUSABLE, transcribed(LEVEL, LEVEL + 1))
         future.run(first).start()
         with first.client() as client:
             assert client.start(order(1).workflow, inputs={"n": 1}, wait_s=20).final_output == 3
