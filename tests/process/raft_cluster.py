@@ -188,19 +188,17 @@ class Cluster:
 
     async def leader(self, timeout_s: float = 10.0) -> Voter:
         """The voter that says it leads, in the highest term, once its no-op is applied."""
-        async with asyncio.timeout(timeout_s):
-            while True:
-                found: tuple[int, Voter] | None = None
-                for voter in self.voters.values():
-                    try:
-                        status = await voter.ask("status", timeout_s=0.5)
-                    except Refused:
-                        continue
-                    if status["role"] == "leader" and (found is None or status["term"] > found[0]):
-                        found = (status["term"], voter)
-                if found is not None:
-                    return found[1]
-                await asyncio.sleep(0.01)
+
+        async def find() -> Voter | None:
+            terms: dict[int, Voter] = {}
+            for voter in self.voters.values():
+                with contextlib.suppress(Refused):
+                    status = await voter.ask("status", timeout_s=0.5)
+                    if status["role"] == "leader":
+                        terms[status["term"]] = voter
+            return terms[max(terms)] if terms else None
+
+        return await until(find, what="a leader", every_s=0.01, timeout_s=timeout_s)
 
     async def propose(self, command_id: str, size: int = 40, timeout_s: float = 20.0) -> Any:
         """Until some leader has applied it; retries under the same id."""
@@ -223,16 +221,16 @@ class Cluster:
     async def same_digests(self, timeout_s: float = 20.0) -> dict[int, str]:
         """Until all voters have applied equally far; then every index that two of them know must have one state.
         Returns the digests of the furthest."""
-        async with asyncio.timeout(timeout_s):
-            while True:
-                up = [voter for voter in self.voters.values() if voter.is_up]
-                statuses = await asyncio.gather(*[voter.ask("status") for voter in up])
-                members = set(statuses[0]["voters"]) | set(statuses[0]["learners"])
-                counted = [status for status in statuses if status["node_id"] in members]
-                ends = {(status["applied_index"], status["commit_index"]) for status in counted}
-                if len(ends) == 1 and all(a == c for a, c in ends):
-                    break
-                await asyncio.sleep(0.05)
+
+        async def caught_up() -> list[Voter]:
+            up = [voter for voter in self.voters.values() if voter.is_up]
+            statuses = await asyncio.gather(*[voter.ask("status") for voter in up])
+            members = set(statuses[0]["voters"]) | set(statuses[0]["learners"])
+            counted = [status for status in statuses if status["node_id"] in members]
+            ends = {(status["applied_index"], status["commit_index"]) for status in counted}
+            return up if len(ends) == 1 and all(a == c for a, c in ends) else []
+
+        up = await until(caught_up, what="all voters to catch up", every_s=0.05, timeout_s=timeout_s)
         merged: dict[int, str] = {}
         for voter in up:
             for index, digest in (await voter.ask("digests")).items():

@@ -20,7 +20,8 @@ import pytest
 from node.identity.master_keys import new_key_text
 from tests import login
 from tests.node_process import NodeProcess, node
-from tests.waiting import DEADLINE_S
+from tests.transcripts import Transcribed, transcribed
+from tests.waiting import until
 from thaiyyal.client import Start
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
@@ -121,23 +122,23 @@ async def test_a_payload_as_deep_as_the_limit_is_taken_and_deeper_ones_are_refus
 
 
 @pytest.mark.parametrize(
-    ("kind", "words"),
+    ("kind", "message"),
     [
-        ("zz", "no executor registered for type: zz"),
-        ("returns_a_set", "set"),
-        ("returns_itself", "nested"),
-        ("exits", "7"),
+        ("zz", "error executing node x: no executor registered for type: zz"),
+        ("returns_a_set", transcribed("set")),
+        ("returns_itself", transcribed()),
+        ("exits", transcribed(7)),
     ],
 )
 def test_a_step_that_goes_wrong_is_a_failed_execution_with_the_reason(
-    served: NodeProcess, kind: str, words: str
+    served: NodeProcess, kind: str, message: str | Transcribed
 ) -> None:
     with served.client() as client:
         execution = client.start(one(kind), wait_s=20)
         execution = client.wait(execution.id, timeout_s=20)
         assert execution.status == "failed"
         assert execution.error is not None
-        assert words in execution.error.message
+        assert execution.error.message == message
         assert client.run(NUMBER).final_output == 5
 
 
@@ -280,11 +281,11 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
             "tags": {MARK: MARK},
         }
         execution = json.loads((await ask(acme, "POST", "/v1/executions", start))[1])["id"]
-        async with asyncio.timeout(DEADLINE_S):
-            while not (
-                letters := json.loads((await ask(acme, "GET", "/v1/dead-letters"))[1])["dead_letters"]
-            ):
-                await asyncio.sleep(0.05)
+
+        async def dead_letters() -> Any:
+            return json.loads((await ask(acme, "GET", "/v1/dead-letters"))[1])["dead_letters"]
+
+        letters = await until(dead_letters, every_s=0.05)
         ids = {"executions": execution, "dead-letters": letters[0]["id"], "access": tokens[0].id}
         ids["cost"] = "acme:month"
         before = await owned()

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 from tests.node_process import ROOT, node
+from tests.transcripts import transcribed
 
 
 def test_the_example_is_asked_with_a_form_and_answered(tmp_path: Path) -> None:
@@ -31,5 +32,6 @@ def test_the_example_is_asked_with_a_form_and_answered(tmp_path: Path) -> None:
         )
     assert ran.returncode == 0, ran.stderr
     assert "/boss\trefund: Refund 120 to Bo Lind?\t" in ran.stdout
-    assert "worth (number, required when voucher): Worth of the voucher" in ran.stdout
+    field = next(line for line in ran.stdout.splitlines() if "Worth of the voucher" in line)
+    assert field == transcribed("worth", "number", "voucher")
     assert f"a voucher of 80, by local:{getpass.getuser()}" in ran.stdout

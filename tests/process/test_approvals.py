@@ -15,6 +15,7 @@ import pytest
 from node.identity.master_keys import new_key_text
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.access import ApiToken
 from thaiyyal.client import ApiError, SyncClient
@@ -80,8 +81,11 @@ def by_command(node: NodeProcess, token: str, id: str, payload: Any) -> Answer:
         del os.environ["THAIYYAL_API_TOKEN"]
     if done.returncode == 0:
         return Answer(202, json.loads(done.stdout)["signal"])
-    told = {"may not decide": (403, "not_an_approver"), "decides an approval": (422, "decision_invalid")}
-    return next(Answer(*found) for text, found in told.items() if text in done.stderr)
+    # The command prints no error code, so find it by repeating the refused call and comparing the messages.
+    with SyncClient(node.address, token=token) as client, pytest.raises(ApiError) as refused:
+        client.signal(id, NAME, payload)
+    assert refused.value.detail in " ".join(done.stderr.split())
+    return Answer(refused.value.status, refused.value.code)
 
 
 @pytest.fixture(scope="module")
@@ -193,7 +197,7 @@ def test_who_has_agreed_is_known_through_the_loss_of_the_leader(
         told = reason(mallory, id)
         assert told is not None
         assert (told["detail"]["agreed"], told["detail"]["missing"]) == ([logins["ann"]], 1)
-        with pytest.raises(ApiError, match="has decided already") as refused:
+        with pytest.raises(ApiError, check=transcribed()) as refused:
             ann.signal(id, NAME, {"approved": True})
         assert (refused.value.status, refused.value.code) == (409, "conflict")
         mallory.signal(id, NAME, {"approved": True})

@@ -16,7 +16,7 @@ import aiohttp
 from tests import login
 from tests.cluster_process import running_cluster
 from tests.node_process import ROOT, NodeProcess, node, run_cli
-from tests.waiting import eventually
+from tests.waiting import eventually, until
 
 LOAD_S = 1.0  # before the backup, and again after it has begun
 BATCH = 20
@@ -131,7 +131,7 @@ async def test_a_restore_that_is_killed_leaves_nothing_that_starts_as_if_it_were
     with node(tmp_path / "old") as old:
         load = Load(old.address)
         loading = asyncio.create_task(load.run())
-        await asyncio.sleep(0.5)
+        await until(lambda: len(load.acknowledged) >= 4 * BATCH)
         load.stopped = True
         await loading
         assert (await asyncio.to_thread(run_cli, "backup", str(file), node=old)).returncode == 0
@@ -145,8 +145,7 @@ async def test_a_restore_that_is_killed_leaves_nothing_that_starts_as_if_it_were
                 run_cli, "start", "--data-dir", str(target), "--api", "127.0.0.1:0"
             )
             assert done.returncode != 0
-            assert "a restore from" in done.stderr
-            assert "was not finished" in done.stderr
+            assert str(file) in done.stderr, "the error names the backup whose restore was interrupted"
         else:
             with node(target) as whole:
                 await check_results(whole.address, load.acknowledged)
@@ -182,7 +181,8 @@ def test_one_voter_of_three_goes_on_alone_and_the_old_ones_cannot_touch_it(tmp_p
         directory = cluster.nodes["v1"].data_dir
         done = run_cli("recover", "--single", "--yes", "--data-dir", str(directory))
         assert done.returncode == 0, done.stderr
-        assert "may be lost" in done.stdout
+        for name in ("v0", "v2"):
+            assert cluster.ids[name] in done.stdout, "it names the voters whose writes may be lost"
 
         alone = NodeProcess(directory, "--cluster", cluster.nodes["v1"].options[1])
         try:

@@ -19,6 +19,7 @@ from tests.cluster_process import running_cluster
 from tests.features.backup.test_keys import unpacked
 from tests.marked import Person, flow, node_options, step
 from tests.node_process import node, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import Client
 
@@ -91,7 +92,7 @@ async def test_an_older_backup_with_the_newest_keys_opens_all_but_who_was_erased
         command("backup", second, node=running)
         async with Client([running.address]) as client:
             assert b"".join([part async for part in client.cluster.backup()]).startswith(BACKUP)
-        assert "lacks the keys" in caplog.text
+        assert "backup(keys=" in caplog.text
     assert first_keys.stat().st_mode & 0o777 == 0o600
     for secret in [*of_ann, *of_bob, ANN.encode(), BOB.encode()]:
         assert secret not in unpacked(first) + unpacked(second)
@@ -99,10 +100,10 @@ async def test_an_older_backup_with_the_newest_keys_opens_all_but_who_was_erased
 
     assert f"--keys {second_keys}" in restore(first, "--check").stderr
     first_keys.unlink()
-    assert "all marked values stay closed" in restore(first, "--check").stderr
+    assert restore(first, "--check").stderr == transcribed()
     restored = restore(first, "--keys", second_keys, "--data-dir", new)
-    assert "2 open, 2 erased" in restored.stdout
-    assert "holds and unfinished erasures" in restored.stderr
+    assert restored.stdout.splitlines()[-1] == transcribed(2)
+    assert restored.stderr == transcribed()
     assert index_of(new) == index_of(old)
     with node(new, *options) as running:
         admin = Person(running)

@@ -134,7 +134,9 @@ def test_it_runs_the_examples_and_steps_with_packages_and_is_updated(root: Path)
             assert services.stdout is not None
             (home / "clients.json").write_bytes(services.stdout.readline())
             node = ann.start(FILE, "/home/ann/data", *options)
-            assert "of the single file, built with optimisation" in ann.run(FILE, "doctor")
+            findings = json.loads(ann.run(FILE, "doctor", "--json"))["findings"]
+            assert [each["verdict"] for each in findings if each["check"] == "python"] == ["ok"]
+            assert json.loads(ann.run(FILE, "status", "--json"))["python"]["single_file"]
             ann.run(FILE, "workflows", "register", "examples/etl.json")
             for name in NAMES:
                 assert example(ann, name) == json.loads((EXAMPLES / "expected" / f"{name}.json").read_text())
@@ -185,10 +187,9 @@ def test_root_runs_steps_as_another_user_with_nothing_set(root: Path) -> None:
     finally:
         node.kill()
     closed = admin.command("THAIYYAL_PACKAGES=/root/packages", FILE, "start", "--runner-user", "nobody")
-    assert (
-        "nobody cannot enter /root"
-        in subprocess.run(closed, capture_output=True, text=True, timeout=60).stderr
-    )
+    refused = subprocess.run(closed, capture_output=True, text=True, timeout=60)
+    assert refused.returncode == 2
+    assert all(value in refused.stderr for value in ("nobody", "/root", "THAIYYAL_PACKAGES")), refused.stderr
 
 
 def test_what_is_installed_as_for_the_image_and_the_unit_needs_no_cache_and_is_updated(root: Path) -> None:

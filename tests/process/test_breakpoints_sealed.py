@@ -9,6 +9,7 @@ import pytest
 from tests.ledger import ledger
 from tests.marks_rig import options, person, register, run, step
 from tests.node_process import node as running
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 IBAN = "DE02120300000000202051"
@@ -69,8 +70,8 @@ def test_a_condition_sees_only_what_its_author_may_and_its_problem_tells_no_valu
     quoting = add(node.request, "probed", "send", "number(input.iban) > 0")
     assert run(node, "probed", total=1, iban=IBAN)["status"] == "completed"
     problems = [node.request("GET", each)["problem"] for each in probes]
-    assert all("may not see" in text for text in problems), problems
-    assert "sealed" in node.request("GET", quoting)["problem"]
+    assert problems == [transcribed()] * len(probes)
+    assert node.request("GET", quoting)["problem"] == transcribed()
     assert node.request("GET", whole)["problem"] is None
     for _ in range(3):
         run(node, "probed", total=1, iban=IBAN)

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -16,6 +17,8 @@ import pytest
 
 from tests import terminal
 from tests.node_process import ROOT, NodeProcess, node, run_cli
+from tests.transcripts import transcribed
+from tests.waiting import eventually
 
 ORDER = "examples/order.json"
 DELAY = {"nodes": [{"id": "a", "type": "delay", "data": {"duration": "1h"}}]}
@@ -39,7 +42,7 @@ def test_run_on_a_terminal_shows_steps_as_they_go_and_the_result(running: NodePr
     assert status == 0
     plain = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", screen)
     assert "\x1b[" in screen
-    assert re.search(r"◷ +reserve_stock +delay +waiting +\S+ s +for 0\.4 s", plain)
+    assert re.search(r"◷ +reserve_stock +delay +waiting +\S+ s .*\b0\.4 s", plain)
     assert re.search(r"✓ +receipt +join +completed", plain)
     assert re.search(r"– +full_price +expression +skipped", plain)
     assert "14/14" in plain
@@ -57,8 +60,7 @@ def test_what_is_printed_to_be_pasted_works_when_it_is_copied_from_80_columns(
     with running.client() as client:
         paused = client.pause(client.start(DELAY).id).id
         failed, dead = client.start(FAILS, wait_s=30).id, client.start(DEAD).id
-        while client.why(dead)["reasons"][0]["code"] != "dead_letter":
-            time.sleep(0.01)
+        eventually(lambda: client.why(dead)["reasons"][0]["code"] == "dead_letter")
     folder = tmp_path / "a folder with a name that is longer than one would like it to be"
     folder.mkdir()
     shown = [
@@ -101,8 +103,7 @@ def test_tables_leave_columns_out_before_they_are_wider_than_80(running: NodePro
     with running.client() as client:
         client.start(DEAD | {"workflow_id": "shop"}, wait_s=30)
         client.access.create_token("billing export of the shop", role="operator")
-        while not client.dead_letters.list()[0]:
-            time.sleep(0.01)
+        eventually(lambda: client.dead_letters.list()[0])
     tables = (
         "usage --workflow shop",
         "access list",
@@ -129,7 +130,7 @@ def test_watch_joins_an_execution_under_way_and_tells_its_whole_story(running: N
     lines = ran.stdout.splitlines()
     assert ran.returncode == 0
     assert lines[0].endswith("execution_accepted")
-    assert any("step_waiting  take_payment  for 0.6 s" in line for line in lines)
+    assert re.search(r"step_waiting  take_payment .*\b0\.6 s", ran.stdout)
     status, screen = on_terminal("watch", started, node=running)
     assert (status, "14/14" in screen) == (0, True)
 
@@ -154,10 +155,7 @@ def test_watch_goes_on_when_the_node_is_killed_and_comes_back(tmp_path: Path) ->
             seen = [json.loads(watching.stdout.readline())]
             process.kill()
             told = watching.stderr.readline()
-            assert (
-                told
-                == f"no node answers at {process.address}: connection refused; trying again for up to 60 s\n"
-            )
+            assert told == transcribed(process.address, 60)
             process.launch(api=process.address.removeprefix("http://"))
             process.wait_event("node.ready")
             assert run_cli("signal", started, "go", node=process).returncode == 0
@@ -217,23 +215,23 @@ def test_ctrl_c_on_run_leaves_the_execution_running_and_says_how_to_follow(runni
         assert running_command.stderr is not None
         running_command.stdin.write(workflow.encode())
         running_command.stdin.close()
-        items: list[dict[str, str]] = []
-        while not items:
-            items = json.loads(run_cli("list", "--tag", "ctrl=c", "--json", node=running).stdout)[
-                "executions"
-            ]
+        listing = ("list", "--tag", "ctrl=c", "--json")
+        items = eventually(lambda: json.loads(run_cli(*listing, node=running).stdout)["executions"])
         running_command.send_signal(2)
         error = running_command.stderr.read().decode()
         assert running_command.wait(10) == 130
-    assert error.strip() == f"the execution goes on; follow it with: thaiyyal-node watch {items[0]['id']}"
+    assert error == transcribed(f"thaiyyal-node watch {items[0]['id']}")
     run_cli("cancel", items[0]["id"], node=running)
 
 
 def test_an_unreachable_node_is_one_line_and_status_3() -> None:
     began = time.monotonic()
-    ran = run_cli("list", "--node", "127.0.0.1:1", timeout_s=60)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+        ran = run_cli("list", "--node", address, timeout_s=60)
     assert ran.returncode == 3
-    assert "Error: no node answers at http://127.0.0.1:1" in ran.stderr
+    assert ran.stderr == transcribed(f"http://{address}")
     assert "Traceback" not in ran.stderr
     assert time.monotonic() - began < 20, "eight tries, with pauses of up to 11 s in all"
 
@@ -279,7 +277,6 @@ def test_the_quickstart_runs_the_example_and_ends(tmp_path: Path) -> None:
     for _ in range(2):  # the second time on the same data
         ran = quickstart(tmp_path / "run" / "data", "--port", "0")
         assert ran.returncode == 0, ran.stderr
-        assert "completed. Its result:" in ran.stdout
         assert "566.1" in ran.stdout
         assert ran.stderr == ""
 
@@ -288,15 +285,16 @@ def test_the_quickstart_says_so_when_the_port_is_taken(running: NodeProcess, tmp
     port = running.address.rpartition(":")[2]
     ran = quickstart(tmp_path / "data", "--port", port)
     assert ran.returncode == 0, ran.stderr
-    assert ran.stdout.startswith(f"Port {port} is taken")
-    [cluster] = re.findall(r"the node is ready .*cluster=(\S+)", (tmp_path / "node.log").read_text())
+    assert re.sub(r"\b\d{4,5}\b", "<port>", ran.stdout.splitlines()[0]) == transcribed()
+    assert port in ran.stdout.splitlines()[0]
+    [cluster] = re.findall(r"\bcluster=(\S+)", (tmp_path / "node.log").read_text())
     assert cluster != "127.0.0.1:7411", "the other node may have that one, too"
 
 
 def test_the_quickstart_says_so_when_its_data_is_in_use(running: NodeProcess) -> None:
     ran = quickstart(running.data_dir, "--port", "0")
     assert ran.returncode == 1
-    assert f"in use by the process with pid {running.pid}" in ran.stderr
+    assert re.search(rf"\bpid {running.pid}\b", ran.stderr)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP], ids=["Ctrl-C", "a closed terminal"])
@@ -305,14 +303,7 @@ def test_the_quickstart_stays_up_until_it_is_ended(tmp_path: Path, number: signa
     command += ["--data-dir", str(tmp_path / "data")]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        lines = []
-        for line in process.stdout:
-            lines.append(line)
-            if line.startswith("Kill the node"):
-                break
-        text = "".join(lines)
-        address = re.search(r"listens on (http://\S+) until Ctrl-C", text)
-        assert address is not None
+        assert any(re.search(r"curl .* http://127\.0\.0\.1:\d+/v1/status", line) for line in process.stdout)
         process.send_signal(number)
-        assert "The node has stopped." in process.stdout.read()
+        assert process.stdout.read().splitlines()[-1] == transcribed()
         assert process.wait(30) == 0

@@ -19,6 +19,7 @@ from tests.door_rig import door_node, one_step, put_rules, run
 from tests.node_process import NodeProcess
 from tests.passage_rig import permit
 from tests.postgres import POSTGRES, postgres
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.walls import needs_walls
 
@@ -90,9 +91,15 @@ class Place:
     def url(self, host: str, path: str = "/") -> str:
         return f"http://{host}:{self.web.server_port}{path}"
 
-    def wait_for_line(self, execution: Any, words: str) -> None:
+    def line_about(self, execution: Any, step: str) -> str:
+        """Wait for the first log line of the execution that names the step, and return its text."""
         path = f"/v1/executions/{execution['id']}/logs"
-        eventually(lambda: words in str(self.node.request("GET", path)), what=words)
+        return eventually(
+            lambda: [
+                line["text"] for line in self.node.request("GET", path)["lines"] if step in line["text"]
+            ],
+            what=f"a log line about {step}",
+        )[0]
 
 
 def _start_redis(stack: ExitStack, directory: Any) -> int:
@@ -196,7 +203,7 @@ def test_why_a_connection_failed_outside_is_a_line_of_the_attempt(place):
     rules = place.node.request("GET", "/v1/access/rules")["text"]
     put_rules(place.node, rules + permit(f'Host::"localhost:{port}"', 'principal in Workflow::"late"'))
     found = run(place.node, "late", one_step("it", "fetch", url=f"http://localhost:{port}/"))
-    place.wait_for_line(found, f"step late/it could not connect to localhost:{port}: connection refused")
+    assert place.line_about(found, "late/it") == transcribed(f"localhost:{port}")
 
 
 def test_an_http_step_is_refused_where_a_redirect_leads_and_is_not_tried_again(place):
@@ -206,18 +213,14 @@ def test_an_http_step_is_refused_where_a_redirect_leads_and_is_not_tried_again(p
     workflow["nodes"][0]["policy"]["retry"]["max_attempts"] = 3
     error = run(place.node, "shop", workflow)["error"]
     assert error["code"] == "step_refused"
-    assert (
-        f"step shop/it may not connect to other.localhost:{place.web.server_port}: no rule"
-        in error["message"]
-    )
+    assert error["message"] == transcribed("shop/it", f"other.localhost:{place.web.server_port}")
     assert place.web.hosts[before:] == ["bank.localhost"]
 
 
 def test_an_http_step_of_level_1_is_asked_too(place):
     drawn = {"id": "it", "type": "http", "data": {"url": place.url("other.localhost")}}
-    assert "may not connect to other.localhost" in str(
-        run(place.node, "old", {"nodes": [drawn], "edges": []})
-    )
+    error = run(place.node, "old", {"nodes": [drawn], "edges": []})["error"]
+    assert error["message"] == transcribed("other.localhost")
 
 
 @needs_walls
@@ -239,9 +242,7 @@ def test_an_http_step_behind_a_python_step_goes_through_the_wall(place):
 def test_a_refused_name_is_told_with_its_port_and_so_is_what_http_steps_use_without_rules(place):
     refused = place.run("fetch", url=place.url("nobody.localhost"))
     port = place.web.server_port
-    place.wait_for_line(
-        refused, f"step shop/it may not connect to nobody.localhost:{port}: no rule permits it"
-    )
+    assert place.line_about(refused, "shop/it") == transcribed(f"nobody.localhost:{port}")
     rules = place.node.request("GET", "/v1/access/rules")["text"]
     put_rules(place.node, "")
     moved = place.url("first.localhost", "/?to=" + place.url("second.localhost"))

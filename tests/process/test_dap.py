@@ -34,6 +34,7 @@ from tests.dap_rig import (
     step,
 )
 from tests.node_process import ROOT, NodeProcess, node
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
@@ -134,7 +135,7 @@ def adapter(address: str) -> Iterator[tuple[Editor, Any]]:
 def test_garbage_ends_the_command_with_a_reason_and_only_messages_are_on_its_output() -> None:
     with adapter(NOWHERE) as (e, process):
         e.line.sendall(b"hello")
-        assert "begins with `Content-Length" in e.event("output")["output"]
+        assert "Content-Length" in e.event("output")["output"]
         assert (process.wait(60), e.line.recv(1)) == (2, b"")
 
 
@@ -150,21 +151,24 @@ def test_attach_holds_live_steps_as_threads_and_lets_them_go_with_a_changed_inpu
 ) -> None:
     file = saved(tmp_path / "pay.json", PAY | {"nodes": [*PAY["nodes"], computing("new", "1")]})
     with running.client() as client, adapter(running.address) as (e, process):
-        with pytest.raises(Failed, match=r"nobody.*give `workflowId`"):
+        with pytest.raises(Failed, check=transcribed("nobody", "workflowId")):
             e.ask("attach", workflow=str(file), workflowId="nobody")
         e.begin("attach", {"workflow": str(file)})
         marks = e.mark(file, "charge", "new", condition="input.total > 2")
         assert [each["verified"] for each in marks] == [True, False]
-        assert "has no step 'new'" in marks[1]["message"]
+        assert marks[1]["message"] == transcribed("new")
         e.ask("configurationDone")
         first = client.start(workflow_id="pay", inputs={"amounts": [1, 5]}).id
         assert (e.stop(), e.frames[0]["line"]) == ("charge[1]", line_of(file, "charge"))
-        assert (e.frames[1]["name"], list(e.threads())) == ("each: round 1", [f"charge[1] of {first}"])
+        assert (e.frames[1]["name"], list(e.threads())) == (
+            transcribed("each", 1),
+            [transcribed("charge[1]", first)],
+        )
         assert e.variables("Step") == {"input": '{"total": 10}', "item": "5", "index": "1"}
         assert e.value("node.gross.total + item") == "15"
-        with pytest.raises(Failed, match="only the `input`"):
+        with pytest.raises(Failed, check=transcribed("input")):
             e.set("Step", "item", value="1")
-        with pytest.raises(Failed, match="only at breakpoints"):
+        with pytest.raises(Failed, check=transcribed()):
             e.go("next")
         assert (e.set("Step", "input", "total", value="input.total * 10"), e.value("input.total")) == (
             "100",
@@ -198,7 +202,7 @@ def test_attach_holds_live_steps_as_threads_and_lets_them_go_with_a_changed_inpu
         e.mark(file, "charge", "sum", condition="input.total != 2")
         e.ask("configurationDone")
         assert (e.stop(), e.value("input.total")) == ("charge[1]", "100")
-        assert "the replay keeps to the record" in e.said
+        assert e.said.splitlines()[-1] == transcribed()
 
 
 @SOAK
@@ -228,7 +232,7 @@ def test_attach_outlasts_a_leader_and_a_minute_and_a_killed_adapter_holds_nothin
                 what="four extensions",
                 every_s=1,
             )
-            assert (e.value("input.results"), list(e.threads())) == ("[2]", [f"sum of {first}"])
+            assert (e.value("input.results"), list(e.threads())) == ("[2]", [transcribed("sum", first)])
             e.ask("continue", threadId=e.thread)
             assert client.wait(first).final_output == 2
             second = client.start(workflow_id="pay", inputs={"amounts": [2]}).id

@@ -22,17 +22,18 @@ from tests.marked import node_options
 from tests.node_process import ROOT, NodeProcess, run_cli
 from tests.planted import FAULTS, Planted, definition, planted, see_through
 from tests.terminal import Screen
+from tests.transcripts import Transcribed, transcribed
 from tests.waiting import eventually
 from thaiyyal import ApiError, NotRecorded
 
 RECORDED_BYTES: Final = 65_536
 TYPED: Final = re.compile(r"^\d+> (.*)$", re.MULTILINE)
 CULPRITS: Final = {
-    "loop": r"extract +event \d+: answer of GET \S*/sales-paris\.csv",
-    "retry": r'"payed" +charge +event \d+: answer of POST \S*/charges',
-    "signal": r'"an@example.com" +answer\[0\] +event \d+: signal taken',
-    "child": r"extract +event \d+: answer of GET \S*/sales-rome\.csv",
-    "edited": r"800.* transfer\[1\] +event \d+: .*edited",
+    "loop": r"extract .* \d+: .*GET \S*/sales-paris\.csv",
+    "retry": r'"payed" +charge .* \d+: .*POST \S*/charges',
+    "signal": r'"an@example.com" +answer\[0\] .* \d+: .*signal',
+    "child": r"extract .* \d+: .*GET \S*/sales-rome\.csv",
+    "edited": r"800.* transfer\[1\] .* \d+: .*edited",
 }
 
 
@@ -89,6 +90,10 @@ def seq_of(five: Planted, name: str) -> int:
     )
 
 
+def without_size(message: str) -> str:
+    return re.sub(r"[\d.]+ (bytes|[kKM]i?B)\b", "<size>", message)
+
+
 def wait_shown(screen: Screen, pattern: str) -> None:
     eventually(lambda: re.search(pattern, screen.text()), what=pattern, every_s=0.01)
 
@@ -116,7 +121,7 @@ def test_a_person_at_a_terminal_finds_the_fault_with_tab_enter_and_a_slip(five: 
         wait_shown(screen, r"\n34>$")
         for keys, shown in (
             ("fir\tnode.conv\t.euros < 0\n", rf"(?s)step_completed convert\[2\].*-90.*\n{at}>$"),
-            ("origin node.convert.euros\n", rf"(?s)answer of GET.*\n{at}>$"),
+            ("origin node.convert.euros\n", rf"(?s)\bGET\b.*\n{at}>$"),
             ("1 + * 2\n", rf"\n  1 \+ \* 2\n      \^\n{at}>$"),
             ("back\n", rf"\n{at - 1}>$"),
             ("\n", rf"\n{at - 2}>$"),
@@ -161,17 +166,17 @@ def test_into_stays_within_a_round_and_enters_a_child_and_out_leads_back(five: P
 @pytest.mark.parametrize(
     ("line", "status", "said"),
     [
-        ("next", 1, "this is the last event\n"),
-        ("goto 999", 4, "20"),
-        ("first node.charge.status == 'paid'", 1, "it holds at no event up to 20"),
-        ("orgin x", 4, "did you mean the command `origin`?"),
-        ("fork --inputs -", 2, "standard input can be one thing only"),
+        ("next", 1, transcribed()),
+        ("goto 999", 4, transcribed(20)),
+        ("first node.charge.status == 'paid'", 1, transcribed(20)),
+        ("orgin x", 4, transcribed("origin")),
+        ("fork --inputs -", 2, transcribed()),
     ],
 )
-def test_a_script_ends_at_its_first_failure(five: Planted, line: str, status: int, said: str) -> None:
+def test_a_script_ends_at_its_first_failure(five: Planted, line: str, status: int, said: Transcribed) -> None:
     ended, out, err = script(five.node, five.ids["retry"], "# why?", "", line, "back")
     assert (ended, out.splitlines()[1:]) == (status, [f"20> {line}"])
-    assert said in err
+    assert err == said
 
 
 def test_one_event_is_shown_without_a_dialogue(five: Planted) -> None:
@@ -199,7 +204,7 @@ def test_a_live_execution_is_stepped_into_what_happens_meanwhile(five: Planted) 
     streams = [reading, screen.theirs, screen.theirs]
     process = forks.start([*forks.AS_SCRIPT, "debug", execution_id], cwd=ROOT, env=env, streams=streams)
     with open(writing, "w") as typed:
-        wait_shown(screen, "12 events so far")
+        wait_shown(screen, r"incident v1 .* 12 ")
         see_through(five.client, execution_id)
         typed.write("next\ngoto taken\n")
     assert process.wait(30) == 0
@@ -272,9 +277,10 @@ def test_a_recording_that_has_ended_early_is_stepped_through_as_far_as_it_reache
     with pytest.raises(NotRecorded) as refused:
         five.client.at(execution_id, reached.events)
     assert refused.value.last_event == reached.at < reached.events
-    said = f"events 1 to {reached.at} can be shown: the recording ends there"
     status, out, err = script(five.node, execution_id, "back", "next 99", "next")
-    assert (status, out.splitlines()[1], err) == (1, said, f"Error: {said}\n")
+    said = out.splitlines()[1]
+    assert (status, err) == (1, f"Error: {said}\n")
+    assert said.replace(str(reached.at), "<last>") == transcribed("<last>")
 
 
 def test_a_marked_value_is_a_mask_to_who_may_not_see_it_and_the_answer_says_so(five: Planted) -> None:
@@ -288,7 +294,7 @@ def test_a_marked_value_is_a_mask_to_who_may_not_see_it_and_the_answer_says_so(f
     lines = "show", "origin node.order", "length(inputs.iban)"
     status, out, err = script(five.node, execution_id, *lines, token=token)
     assert (status, "DE89" in out + err, 'iban = "[payment]"' in out) == (0, False, True), err
-    assert "computed with [payment] in place of" in err
+    assert err == transcribed("[payment]")
     assert 'iban = "DE89 3704"' in script(five.node, execution_id, "show")[1]
 
 
@@ -325,9 +331,7 @@ def test_an_exported_file_answers_as_its_node_does(five: Planted, name: str, tmp
     file, fault = str(tmp_path / "incident.tnx"), FAULTS[name]
     done = run_cli("debug", five.ids[name][-8:], "--export", file, "--values", "*", node=five.node)
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
-    assert re.fullmatch(
-        rf"\S+ \(.*, not sealed\): {fault.workflow} v1.*; the whole definition; all values .*\n", done.stderr
-    )
+    assert without_size(done.stderr) == transcribed(f"{fault.workflow} v1")
     lines = "show", f"first {fault.shows}", f"origin {fault.expression}", "back 2", f"show {fault.step}"
     assert answers(five.node, file, *lines) == answers(five.node, five.ids[name], *lines)
 
@@ -342,10 +346,9 @@ def test_an_export_is_sealed_has_stand_ins_and_replaces_a_file_only_by_force(
     assert run_cli(*export, "--force", "--values", "node.nothing", node=five.node).returncode == 4
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
     said = run_cli(*export, "--force", "--values", "node.convert", node=five.node).stderr
-    assert "sealed for 1 key" in said
-    assert "the whole definition; stand-ins for all values but node.convert" in said
+    assert without_size(said) == transcribed(1, "node.convert")
     assert file.stat().st_mode & 0o777 == 0o600
     (tmp_path / "key").write_text(str(key))
     shown = run_cli("debug", str(file), "--identity", str(tmp_path / "key"), "--at", "last", node=five.node)
-    assert "its values are stand-ins but node.convert" in shown.stderr
+    assert shown.stderr == transcribed("node.convert")
     assert "execution_completed" in shown.stdout

@@ -11,12 +11,17 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
 
+from cli.members import survival_line
 from tests.node_process import ROOT, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually, wait_for_process
+from thaiyyal.client import SyncClient
 
 COMMAND = str(Path(sys.executable).with_name("thaiyyal-node"))
 BASE = str(15000 + os.getpid() % 8000)  # tests side by side do not ask for the same ports
@@ -37,8 +42,10 @@ class Dev:
     def text(self) -> str:
         return self.printed.read_text()
 
-    def wait_for(self, words: str) -> None:
-        wait_for_process(self.process, lambda: words in self.text(), log=self.text, what=words)
+    def wait_for(self, words: str) -> str:
+        """Wait for a complete line that contains the words, and return it."""
+        line = re.compile(rf"^.*{re.escape(words)}.*\n", re.MULTILINE)
+        return wait_for_process(self.process, lambda: line.search(self.text()), log=self.text, what=words)[0]
 
     def addresses(self) -> list[str]:
         ports = json.loads((self.directory / "dev.json").read_text())
@@ -70,7 +77,7 @@ def lives(pid: int) -> bool:
 def dev(directory: Path, *options: str) -> Iterator[Dev]:
     running = Dev(directory, *options)
     try:
-        running.wait_for("Ctrl-C ends all nodes.")
+        running.wait_for("kill -9")
         yield running
     finally:
         if running.process.poll() is None:
@@ -93,9 +100,13 @@ def test_a_cluster_in_one_command_survives_a_kill_ends_by_ctrl_c_and_goes_on_nex
         assert len(members) == 3
         pids = cluster.pids()
         assert re.search(rf"kill -9 {pids[2]} +# n3", cluster.text())
-        assert "survives no loss" not in cluster.text(), "nothing is wrong while the nodes come"
+        with SyncClient(addresses) as client:
+            fragile = replace(client.cluster.view(), losses_survived=0, next="")
+        for live, voters in product((1, 2, 3), repeat=2):
+            warning = survival_line(replace(fragile, voters_live=live, voters=voters))
+            assert warning not in cluster.text(), "nothing is wrong while the nodes come"
         os.kill(pids[2], signal.SIGKILL)
-        cluster.wait_for("n3 was killed by SIGKILL; 2 of 3 nodes go on.")
+        assert cluster.wait_for("SIGKILL") == transcribed("n3", 2, 3)
         ran = run_cli("get", execution_id, "--json", "--node", ",".join(reversed(addresses)))
         assert json.loads(ran.stdout)["status"] == "completed"
         assert cluster.end() == 0
@@ -115,7 +126,7 @@ def test_a_temporary_cluster_leaves_nothing_behind(tmp_path: Path) -> None:
             start_new_session=True,
         )  # fmt: skip
     try:
-        eventually(lambda: "Ctrl-C ends" in (tmp_path / "out").read_text())
+        eventually(lambda: "kill -9" in (tmp_path / "out").read_text())
         assert [path.name[:13] for path in tmp_path.iterdir() if path.is_dir()] == ["thaiyyal-dev-"]
     finally:
         process.terminate()
@@ -149,5 +160,5 @@ def runs(pid: int) -> bool:
 def test_a_node_that_cannot_start_ends_dev_with_the_end_of_its_log(tmp_path: Path) -> None:
     running = Dev(tmp_path / "d", "--nodes", "1", "--load", "no_such_module_of_steps")
     assert running.process.wait(90) == 5
-    assert "n1 did not start" in running.text()
+    assert running.wait_for("Error: ") == transcribed("n1")
     assert "no_such_module_of_steps" in running.text()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.door_rig import door_node, one_step, put_rules, run
+from tests.transcripts import transcribed
 
 SECRET = "s3cret-of-the-shop"
 
@@ -31,7 +32,7 @@ def test_with_a_rule_about_secrets_only_the_step_that_it_names_reads_one(served)
     assert run(served, "refund", one_step("pay_out", "tell_secret", name="shop"))["status"] == "completed"
     error = run(served, "payroll", one_step("pay_out", "tell_secret", name="shop"))["error"]
     assert error["code"] == "step_refused"
-    assert "step payroll/pay_out may not read the secret shop: no rule permits it" in error["message"]
+    assert error["message"] == transcribed("payroll/pay_out", "shop")
 
 
 def test_the_same_rule_holds_for_a_secret_that_a_template_reads(served):
@@ -43,4 +44,4 @@ def test_the_same_rule_holds_for_a_secret_that_a_template_reads(served):
     assert run(served, "refund", workflow)["final_output"] == len(SECRET)
     error = run(served, "payroll", workflow)["error"]
     assert (error["code"], error["node"]) == ("step_refused", "pay_out")
-    assert "step payroll/pay_out may not read the secret shop: no rule permits it" in error["message"]
+    assert error["message"] == transcribed("payroll/pay_out", "shop")

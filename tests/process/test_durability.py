@@ -6,12 +6,12 @@ CI runs 5 kills; `THAIYYAL_SOAK=1` 20. The seed is printed; FRESH_SEED replays i
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import random
 import signal
 import socket
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ import aiohttp
 
 from tests import login
 from tests.seeds import fresh_seed
+from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 EXECUTIONS = 1000
@@ -67,18 +68,16 @@ class Node:
             stderr=log,
         )
         log.close()
-        deadline = time.monotonic() + 30
+
+        async def is_ready() -> bool:
+            assert self.process.returncode is None, (self.folder / "node.log").read_text()[-3000:]
+            with contextlib.suppress(aiohttp.ClientError):
+                async with session.get(self.url + "/readyz") as answer:
+                    return answer.status == 200
+            return False
+
         async with login.session() as session:
-            while time.monotonic() < deadline:
-                assert self.process.returncode is None, (self.folder / "node.log").read_text()[-3000:]
-                try:
-                    async with session.get(self.url + "/readyz") as answer:
-                        if answer.status == 200:
-                            return
-                except aiohttp.ClientError:
-                    pass
-                await asyncio.sleep(0.05)
-        raise AssertionError("the node is not ready: " + (self.folder / "node.log").read_text()[-3000:])
+            await until(is_ready, what=f"the node that logs to {log.name}", every_s=0.05, timeout_s=30)
 
     async def kill(self) -> None:
         assert self.process is not None

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.node_process import ROOT
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, command
 
 __all__ = ["command"]  # a fixture
@@ -61,7 +62,8 @@ def test_git_joins_changes_of_different_steps_in_neighbouring_lines(verb: str) -
 @pytest.mark.parametrize(("verb", "kept"), [("merge", "2s"), ("rebase", "5s")])
 def test_git_stops_at_one_field_that_both_changed_and_the_file_is_valid(verb: str, kept: str) -> None:
     branches(ORDER.replace("600ms", "2s"), ORDER.replace("600ms", "5s").replace("400ms", "1s"))
-    assert f"{FILE}: conflict in step take_payment, data.duration" in git(f"{verb} other", 1)
+    [conflict] = [line for line in git(f"{verb} other", 1).splitlines() if "take_payment" in line]
+    assert conflict == transcribed(FILE, "data.duration")
     assert git("status --short") == f"UU {FILE}\n"
     assert FILE.read_text() == ORDER.replace("600ms", kept).replace("400ms", "1s")
 
@@ -92,7 +94,7 @@ async def test_what_cannot_be_read_is_merged_by_lines(command: Command) -> None:
     for name in ("base", "ours", "theirs"):
         Path(name).write_text(f"{{{name}\n")
     result = await command("workflows", "merge", "base", "ours", "theirs")
-    assert (result.status, "merged by lines" in result.err) == (1, True)
+    assert (result.status, result.err) == (1, transcribed())
     assert "<<<<<<< ours" in Path("ours").read_text()
 
 

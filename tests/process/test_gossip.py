@@ -33,6 +33,7 @@ from gossip import (
     decode_meta,
     encode_meta,
 )
+from tests.transcripts import transcribed
 from tests.waiting import until
 
 KEY = b"k" * 32
@@ -265,7 +266,7 @@ async def test_a_name_that_does_not_resolve_is_an_error_in_the_status_only() -> 
         raise OSError("no such name")
 
     async with make("n1", ["nowhere.example:1"], resolve=resolve) as member:
-        assert "nowhere.example does not resolve: no such name" in member.status().join_error
+        assert member.status().join_error == transcribed("nowhere.example", "no such name")
         # Nothing was found, so nothing was found to be ourselves either.
         assert member.status().phase == "searching"
 

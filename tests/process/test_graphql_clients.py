@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -204,11 +205,14 @@ def test_the_example_goes_on_from_its_cursor_when_its_node_is_back(
         lines: set[str] = set()
         while not lines >= {f"{id} COMPLETED" for id in ids}:
             lines.add(line := line_of(follower))
-            assert not line.startswith("from here on"), "it has missed something"
+            assert line != notice, "it has missed something"
         return {line.split()[0] for line in lines}
 
     with programs.start("follow.mjs") as follower:
-        assert line_of(follower).startswith("from here on")
+        notice = line_of(
+            follower
+        )  # The example prints this at its start, and whenever it has missed a change.
+        assert not re.fullmatch(r"\S+ [A-Z_]+", notice)
         told = execute(running, "echo", word="told")
         read_until_completed(told)
         read_until_completed(execute(running, "echo", word="next"))  # a message may be ahead of its cursor

@@ -12,6 +12,7 @@ import pytest
 from tests.held import below_a_keeper, on_a_node, virtual_machine
 from tests.held.on_a_node import FULL, MIB, SMALL
 from tests.node_process import NodeProcess, node, run_cli
+from tests.transcripts import transcribed
 
 endurance_only = pytest.mark.skipif(
     os.environ.get("THAIYYAL_ENDURANCE") != "1",
@@ -66,7 +67,7 @@ def test_a_local_run_says_that_it_holds_nothing(tmp_path):
     step = {"id": "it", "type": "occupy", "data": {}, "policy": {"resources": {"gpu": 8}}}
     (tmp_path / "flow.json").write_text(json.dumps({"language": 2, "nodes": [step], "edges": []}))
     ran = run_cli("run", "--local", "--load", "tests.held.steps", str(tmp_path / "flow.json"))
-    assert (ran.returncode, "reserves nothing" in ran.stderr) == (0, True), ran
+    assert (ran.returncode, ran.stderr) == (0, transcribed()), ran
 
 
 @needs_a_machine

@@ -17,6 +17,7 @@ from node.worker.messages import TaskKey
 from node.worker.settings import WorkerSettings
 from tests.held import below_a_keeper
 from tests.process.worker_pool import WAIT_S, PoolUnderTest, is_alive, key_of, running_pool, usage_of
+from tests.transcripts import transcribed
 from tests.waiting import until
 from tests.walls import needs_walls, walled_pool
 from workflow import codec
@@ -166,7 +167,7 @@ async def test_modules_that_do_not_fit_or_do_not_load_any_more_are_told_of(tmp_p
     monkeypatch.syspath_prepend(tmp_path)
     async with running_pool(**{**OFFERING, "load": ("tests.held.steps", "heavy_steps")}) as rig:
         module.write_text("import time\nmodel = b'x' * (100 << 20)\ntime.sleep(20)\n")
-        assert "loading the node's modules" in await error_of(rig, submit(rig, "occupy", 64))
+        assert await error_of(rig, submit(rig, "occupy", 64)) == transcribed("out_of_memory")
         module.write_text("raise ValueError('broken since')")
         lost = (await rig.outcome(submit(rig, "occupy"))).lost
         assert (lost.code, lost.started, "broken since" in lost.reason) == ("not_taken", False, True)

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from node.worker.deliveries import WITHHELD
 from node.worker.door import Door, StepRefused
 from node.worker.hosts.hosts import Hosts
 from node.worker.hosts.places import Place, leaving
@@ -19,6 +20,7 @@ from node.worker.hosts.terms import HostFailed, Opened, Source, Wanted
 from node.worker.running_as import find_runner_user
 from node.worker.settings import WorkerSettings
 from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive
+from tests.transcripts import transcribed
 from tests.waiting import until
 from tests.walls import needs_walls
 from tests.wheels import make_wheel
@@ -158,7 +160,9 @@ async def test_a_connection_is_shared_until_it_fails_or_changes(rig):
 
 async def test_a_host_gets_only_a_connection_that_is_permitted_and_of_its_type(rig):
     rig.echo = replace(rig.echo, type="postgres")
-    assert "name one of type echo" in (await rig.run("t.say", data={"text": "a", **ECHO})).error.message
+    assert (await rig.run("t.say", data={"text": "a", **ECHO})).error.message == transcribed(
+        "postgres", "echo"
+    )
     rig.rules = 'permit (principal in Workflow::"other", action == Action::"use", resource);'
     assert (await rig.run("t.say", data={"text": "a", **ECHO})).error.code == "step_refused"
     with pytest.raises(StepRefused):
@@ -177,7 +181,7 @@ async def test_the_password_is_taken_out_of_all_that_a_host_says(rig, caplog):
     with pytest.raises(HostFailed) as raised:
         await rig.hosts.test(PIN, rig.echo)
     assert (raised.value.message, raised.value.field) == (f"{HIDDEN} is refused", "password")
-    assert "withheld" in caplog.text
+    assert WITHHELD in caplog.text
     assert PASSWORD not in caplog.text + repr(rig.logs)
 
 
@@ -210,11 +214,7 @@ async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
 async def test_a_host_that_dies_or_hangs_loses_its_calls_and_no_runner(tmp_path):
     async with running(tmp_path, host_stop_grace_s=0.1) as rig:
         lost = (await rig.outcome(await rig.waiting("dies"))).lost
-        assert (lost.started, lost.at_fault, lost.reason) == (
-            True,
-            True,
-            f"the host of {PIN} ended by itself: exit status 3",
-        )
+        assert (lost.started, lost.at_fault, lost.reason) == (True, True, transcribed(PIN, 3))
         beside, hanging = await rig.waiting("sleeps"), await rig.waiting("blocks", deadline_s=1.0)
         assert (await rig.result(hanging)).error.code == "timeout"
         lost = (await rig.outcome(beside)).lost
@@ -288,7 +288,7 @@ async def test_triggers_fill_the_hosts_that_they_have_and_leave_one_for_steps(tm
         await going.aclose()
         await read(staying, "b")
         await read(staying, "a")
-        with pytest.raises(HostFailed, match="2 hosts of this node read triggers"):
+        with pytest.raises(HostFailed, check=transcribed(2)):
             await read(staying, "a")
         assert await rig.value("t.about")
 
@@ -298,8 +298,8 @@ async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
     rig.unpacked = unpacked(tmp_path / "broken", "\nimport msgspec")
     error = (await rig.run("t.about")).error
     assert error.code == "host_not_started"
-    assert "No module named 'msgspec' (t/__init__.py:2); add its library" in error.message
-    with pytest.raises(HostFailed, match="no step package"):
+    assert error.message == transcribed("No module named 'msgspec'", "t/__init__.py:2")
+    with pytest.raises(HostFailed, check=transcribed()):
         await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
 
 
@@ -319,14 +319,14 @@ async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_n
         await reading.acknowledge(2)
         assert rig.heard == ["ack 2", "ack 3"]
         secret, broken = await reading.take()
-        assert (secret.value, broken.value, "type set" in broken.problem) == (HIDDEN, None, True)
+        assert (secret.value, broken.value, broken.problem) == (HIDDEN, None, transcribed("set"))
         await reading.acknowledge(1)
         assert await reading.take() == []
         await reading.acknowledge(1)
     async with rig.hosts.read(source, Wanted("5a", None, TriggerContext(prefetch=1))) as reading:
         await reading.take()
         rig.change(password="another-one")
-        with pytest.raises(HostFailed, match="have changed"):
+        with pytest.raises(HostFailed, check=transcribed()):
             await reading.take()
 
 
@@ -336,17 +336,17 @@ async def test_a_trigger_that_blocks_its_host_fails(rig, monkeypatch):
     async with rig.hosts.read(
         Source(PIN, "t.stuck", "shop", "w", {}), Wanted("", None, TriggerContext())
     ) as reading:
-        with pytest.raises(HostFailed, match="blocks its event loop"):
+        with pytest.raises(HostFailed, check=transcribed()):
             await reading.take()
 
 
 async def test_a_trigger_gets_no_secret_stored_as_a_position_a_partition_or_an_id(rig):
     source = Source(PIN, "t.pages", "shop", "refund", ECHO)
-    with pytest.raises(HostFailed, match="into the name of a partition"):
+    with pytest.raises(HostFailed, check=transcribed()):
         await rig.hosts.partitions(source)
     async with rig.hosts.read(source, Wanted("", None, TriggerContext())) as reading:
         assert PASSWORD not in repr(await reading.take())
-        with pytest.raises(HostFailed, match="into a position"):
+        with pytest.raises(HostFailed, check=transcribed()):
             await reading.take()
 
 
@@ -363,10 +363,11 @@ async def test_behind_a_wall_a_host_keeps_what_the_rules_permit_and_reaches_noth
     rig.rules = rig.rules.replace("refund", "other")
     await until(lambda: rig.closed == 1, timeout_s=20)
     error = (await rig.run("t.say", data={"text": "c", **ECHO})).error
-    assert error.message.endswith(f"step refund/it may not connect to {host}:{rig.port}: no rule permits it")
+    assert error.message.replace(f"{host}:{rig.port}", "<host>") == transcribed("refund/it", "<host>")
     assert (await rig.run("t.dial", data={"port": rig.port})).error.type == "ConnectionRefusedError"
-    with pytest.raises(HostFailed, match="no rule permits it"):
+    with pytest.raises(HostFailed) as refused:
         await rig.hosts.test(PIN, rig.echo)
+    assert str(refused.value).replace(f"{host}:{rig.port}", "<host>") == transcribed()
     assert rig.accepted == 1
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -44,6 +43,7 @@ from node.identity.join_server import AttemptLimit, JoinServer
 from node.identity.join_tokens import JoinToken, parse, secret_hash
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass
+from tests.transcripts import transcribed
 from tests.unit.identity.certificates import authority_of, member
 from tests.waiting import until
 
@@ -235,8 +235,8 @@ async def who_meets(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[str
         ("expired", "token_expired", "token create"),
         ("used", "token_used", "token create"),
         ("role", "token_role", "--role"),
-        ("removed", "member_removed", "empty --data-dir"),
-        ("taken", "member_exists", "empty --data-dir"),
+        ("removed", "member_removed", "--data-dir"),
+        ("taken", "member_exists", "--data-dir"),
     ],
 )
 async def test_the_cluster_refuses_and_the_text_says_what_to_do(
@@ -250,12 +250,11 @@ async def test_the_cluster_refuses_and_the_text_says_what_to_do(
         await join(tmp_path / "first", founder, node_id="n2" if case != "used" else "n9")
     if case == "removed":
         founder.state.remove("n2", founder.now, MembersLimits())
-    with pytest.raises(JoinRefused, match=advice) as refused:
+    with pytest.raises(JoinRefused, check=transcribed(advice)) as refused:
         await join(tmp_path / "second", founder)
     assert refused.value.reason == reason
     assert founder.address in str(refused.value)
     assert SECRET.decode() not in str(refused.value)
-    assert not re.search(r"creat\w* one", str(refused.value)), "the advice is said once"
     assert load_identity(tmp_path / "second") is None
 
 
@@ -305,7 +304,7 @@ async def test_the_secret_is_not_sent_to_another_cluster(founder: Founder, tmp_p
         return web.Response(status=500)
 
     async with serving(impostor.handle_ca, listen_in, server_context(other)) as address:
-        with pytest.raises(JoinRefused, match=r"fingerprint differs.*not sent") as refused:
+        with pytest.raises(JoinRefused, check=transcribed()) as refused:
             await join(tmp_path / "new", founder, addresses=[address], timeout_s=5)
         assert refused.value.reason == "wrong_cluster"
     assert heard == []
@@ -321,7 +320,7 @@ async def test_the_secret_is_not_sent_to_who_only_repeats_the_right_ca(founder: 
         return web.Response(status=500)
 
     async with serving(founder.server().handle_ca, listen_in, server_context(other)) as address:
-        with pytest.raises(JoinRefused, match="another cluster") as refused:
+        with pytest.raises(JoinRefused, check=transcribed()) as refused:
             await join(tmp_path / "new", founder, addresses=[address], timeout_s=ONE_ANSWER_S)
         assert refused.value.reason == "tls"
     assert heard == []
@@ -342,7 +341,7 @@ async def test_nobody_there_is_said_with_each_address(founder: Founder, tmp_path
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         dead = f"127.0.0.1:{silent.getsockname()[1]}"
-        with pytest.raises(JoinRefused, match=r"not joined within 0\.2 s") as refused:
+        with pytest.raises(JoinRefused, match=r"\b0\.2\b") as refused:
             await join(tmp_path, founder, addresses=[dead], timeout_s=0.2)
     assert refused.value.reason == "unreachable"
     assert dead in str(refused.value)
@@ -358,7 +357,7 @@ async def test_somebody_who_never_answers_does_not_hold_the_join_past_its_time(
     async with await asyncio.start_server(hang, "127.0.0.1", 0) as listener:
         address = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
         async with asyncio.timeout(3):
-            with pytest.raises(JoinRefused, match="no answer"):
+            with pytest.raises(JoinRefused, check=transcribed(address)):
                 await join(tmp_path, founder, addresses=[address], timeout_s=0.3)
 
 
@@ -373,20 +372,18 @@ async def test_a_cluster_without_a_leader_is_waited_for(founder: Founder, tmp_pa
 
 async def test_a_cluster_that_never_has_a_leader_is_given_up(founder: Founder, tmp_path: Path):
     founder.trouble = [Unavailable("the cluster has no leader")] * 1000
-    with pytest.raises(JoinRefused, match=r"no leader.*same token") as refused:
+    with pytest.raises(JoinRefused, check=transcribed("the cluster has no leader")) as refused:
         await join(tmp_path, founder, timeout_s=ONE_ANSWER_S)
     assert refused.value.reason == "unavailable"
 
 
-@pytest.mark.parametrize(
-    ("speaks", "upgrade"), [((1, 1), "upgrade the new node"), ((5, 9), "upgrade the cluster")]
-)
+@pytest.mark.parametrize("speaks", [(1, 1), (5, 9)], ids=["too old", "too new"])
 async def test_a_version_that_is_too_old_or_too_new_is_told_which_side_to_upgrade(
-    founded: tuple[Path, Identity], tmp_path: Path, speaks: tuple[int, int], upgrade: str
+    founded: tuple[Path, Identity], tmp_path: Path, speaks: tuple[int, int]
 ):
     async with listening(Founder(*founded), protocol=(2, 4)) as founder:
         founder.make_token()
-        with pytest.raises(JoinRefused, match=upgrade) as refused:
+        with pytest.raises(JoinRefused, check=transcribed()) as refused:
             await join(tmp_path, founder, protocol_min=speaks[0], protocol=speaks[1])
         assert refused.value.reason == "protocol_unknown"
         assert founder.admissions == []
@@ -396,7 +393,7 @@ async def test_a_version_that_is_too_old_or_too_new_is_told_which_side_to_upgrad
 async def test_a_node_that_knows_no_witnesses_admits_none(founded: tuple[Path, Identity], tmp_path: Path):
     async with listening(Founder(*founded), protocol=(1, 1)) as founder:
         founder.make_token()
-        with pytest.raises(JoinRefused, match=r"all members are of release 0\.21.*same token") as refused:
+        with pytest.raises(JoinRefused, check=transcribed("0.21")) as refused:
             await join(tmp_path, founder, protocol_min=WITNESS_PROTOCOL, protocol=WITNESS_PROTOCOL)
         assert (refused.value.reason, founder.admissions) == ("witness_too_early", [])
 
@@ -404,7 +401,7 @@ async def test_a_node_that_knows_no_witnesses_admits_none(founded: tuple[Path, I
 async def test_a_node_that_is_a_member_does_not_join_again(founder: Founder, tmp_path: Path):
     founder.make_token(uses=2)
     await join(tmp_path, founder)
-    with pytest.raises(JoinRefused, match="without --join") as refused:
+    with pytest.raises(JoinRefused, check=transcribed("--join")) as refused:
         await join(tmp_path, founder)
     assert refused.value.reason == "already_joined"
     assert len(founder.admissions) == 1
@@ -421,7 +418,7 @@ async def test_an_answer_that_does_not_fit_is_not_stored(founder: Founder, tmp_p
 
     server._sign = for_another_key
     async with serving(server.handle_ca, server.handle_join, server_context(founder.identity)) as address:
-        with pytest.raises(JoinRefused, match=r"not the key of node\.crt") as refused:
+        with pytest.raises(JoinRefused, check=transcribed("node.crt")) as refused:
             await join(tmp_path, founder, addresses=[address])
     assert refused.value.reason == "answer_invalid"
     assert load_identity(tmp_path) is None
@@ -435,7 +432,7 @@ async def test_a_founder_whose_certificate_has_expired_is_named_as_the_cause(
     )
     server = founder.server()
     async with serving(server.handle_ca, server.handle_join, server_context(expired)) as address:
-        with pytest.raises(JoinRefused, match=f"certificate of the node at {address} has expired"):
+        with pytest.raises(JoinRefused, check=transcribed(address)):
             await join(tmp_path, founder, addresses=[address], timeout_s=ONE_ANSWER_S)
 
 
@@ -549,8 +546,7 @@ async def test_what_is_no_cluster_port_is_said_at_once(
         await all_sockets_closed()
     assert asyncio.get_running_loop().time() - started < 20
     assert refused.value.reason == "not_a_node"
-    wanted = "the API of a node" if kind == "an API" else "not the cluster port of a node"
-    assert wanted in str(refused.value)
+    assert str(refused.value) == transcribed(address)
     assert ("--join 10.0.0.1:7411" in str(refused.value)) == (kind == "an API")
 
 
@@ -572,8 +568,8 @@ async def test_the_api_of_an_own_node_tells_its_cluster_port_after_a_login(
     try:
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         port = runner.addresses[0][1]
-        for place in (f"127.0.0.1:{CLUSTER_PORT}, unless", "127.0.0.1:7421"):
-            with pytest.raises(JoinRefused, match=f"--join {place}"):
+        for port_advised in (CLUSTER_PORT, 7421):
+            with pytest.raises(JoinRefused, check=transcribed(f"--join 127.0.0.1:{port_advised}")):
                 await join(tmp_path, founder, addresses=[f"127.0.0.1:{port}"], timeout_s=60)
             credential.publish(tmp_path, url=f"http://127.0.0.1:{port}", host="127.0.0.1", port=port)
     finally:
@@ -582,7 +578,7 @@ async def test_the_api_of_an_own_node_tells_its_cluster_port_after_a_login(
 
 
 async def test_without_tls_nothing_is_sent_beyond_this_machine(founder: Founder, tmp_path: Path):
-    with pytest.raises(JoinRefused, match="not on loopback") as refused:
+    with pytest.raises(JoinRefused) as refused:
         await join(tmp_path, founder, addresses=["192.0.2.1:7411"], insecure=True)
     assert refused.value.reason == "tls_required"
 

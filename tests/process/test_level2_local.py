@@ -10,6 +10,7 @@ import pytest
 
 from tests.node_process import run_cli
 from tests.process.test_level2_node import step, user, workflow
+from tests.transcripts import transcribed
 
 
 def local(tmp_path: Path, payload: dict[str, Any], *options: str) -> tuple[int, dict[str, Any], str]:
@@ -97,4 +98,4 @@ def test_missing_inputs_are_refused_before_anything_runs(tmp_path: Path) -> None
     payload = workflow(step("a", "number", value=1), inputs={"n": {"type": "number", "required": True}})
     status, execution, err = local(tmp_path, payload)
     assert (status, execution) == (1, {})
-    assert "input 'n' is required" in err
+    assert err == transcribed("n")

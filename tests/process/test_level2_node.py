@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 
 from tests.node_process import NodeProcess, node, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Execution, SyncClient
 
@@ -203,7 +205,7 @@ def test_a_heartbeat_that_stays_away_ends_the_attempt_and_its_details_reach_the_
     assert execution.final_output == {"done": 7}
     (failed,) = kinds(client, execution, "attempt_failed")
     assert failed.detail["code"] == "timeout"
-    assert "heartbeat" in failed.detail["message"]
+    assert failed.detail["message"] == transcribed()
 
 
 def test_every_policy_field_is_accepted(client: SyncClient) -> None:
@@ -316,7 +318,7 @@ def test_while_loop_ends_at_its_limit(client: SyncClient) -> None:
     )
     error = finished(client, payload).error
     assert error is not None
-    assert "max iterations: 5" in error.message
+    assert (error.code, error.message) == ("limit_exceeded", transcribed(5))
 
 
 # --- waits ------------------------------------------------------------------------------------------------
@@ -334,7 +336,8 @@ def test_a_signal_goes_to_the_step_that_waits_for_it(client: SyncClient, process
     execution = client.start(SIGNAL)
     wait_for(client, execution.id, "signal go")
     refused = run_cli("signal", execution.id, "go", "--payload", "{n: 21}", node=process)
-    assert (refused.returncode, "is not JSON" in refused.stderr) == (2, True)
+    assert refused.returncode == 2
+    assert re.search("--payload.*JSON", refused.stderr)
     done = run_cli("signal", execution.id, "go", "--payload", '{"n": 21}', node=process)
     assert done.returncode == 0, done.stderr
     assert client.wait(execution.id, timeout_s=10).final_output == 42
@@ -668,12 +671,10 @@ def test_a_named_client_adds_what_the_operator_set(client: SyncClient, process: 
 
 
 def test_a_server_that_asks_for_patience_gets_it(client: SyncClient, sink: str) -> None:
-    while client.cluster.view().feature_level < 2:  # soon after the first start of a node
-        time.sleep(0.01)
+    eventually(lambda: client.cluster.view().feature_level >= 2)  # soon after the first start of a node
     retry = {"retry": {"max_attempts": 2, "initial_interval_s": 0.01, "max_interval_s": 900}}
     execution = client.start(workflow(step("get", "http", url=f"{sink}/429?wait", policy=retry)))
-    while not (refused := kinds(client, execution, "attempt_failed")):
-        time.sleep(0.01)
+    refused = eventually(lambda: kinds(client, execution, "attempt_failed"))
     refused_at = datetime.fromisoformat(refused[0].time).timestamp()
     assert refused[0].detail["retry_at"] - refused_at == pytest.approx(600, abs=0.01)
     client.cancel(execution.id)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 import signal
 import sys
 from asyncio.subprocess import PIPE, Process
@@ -15,8 +16,9 @@ import pytest
 
 from node.errors import OutcomeUnknown
 from node.links import Calls, LinkClass
+from tests.transcripts import transcribed
 from tests.unit.links.rig import End, identity_of, identity_to_json, mesh
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import until
 
 
 class Remote:
@@ -93,10 +95,11 @@ async def test_frames_between_processes_arrive_all_and_in_order() -> None:
         def all_there(event: dict[str, Any]) -> bool:
             return event.get("received") == {"a": 20_000, "c": 300}
 
-        async with asyncio.timeout(DEADLINE_S):
-            while not any(all_there(event) for event in b.events):
-                b.tell(status=1)
-                await asyncio.sleep(0.05)
+        def has_received_all() -> bool:
+            b.tell(status=1)
+            return any(map(all_there, b.events))
+
+        await until(has_received_all, every_s=0.05)
         status = await b.event(all_there)
         assert (status["ordered"], status["failed"]) == (True, 0)
         assert not any("down" in event for each in (a, b, c) for event in each.events)
@@ -130,7 +133,7 @@ async def test_a_stopped_process_is_down_when_it_does_not_answer_and_comes_back_
         await frozen.event(lambda event: event.get("up") == other.node_id)
         frozen.process.send_signal(signal.SIGSTOP)
         down = await other.event(lambda event: event.get("down") == stopped)
-        assert down["reason"].startswith("no answer for 0.")
+        assert re.sub(r"\b0\.\d+", "<seconds>", down["reason"]) == transcribed("<seconds>")
         other.events.clear()
         frozen.process.send_signal(signal.SIGCONT)
         await other.event(lambda event: event.get("up") == stopped)
@@ -146,7 +149,7 @@ async def test_a_process_that_does_not_read_bounds_our_memory_and_is_down() -> N
         # 4 MiB of queue, and what the two sockets hold
         assert flood["taken"] * 100_000 < 24 << 20
         down = await a.event(lambda event: event.get("down") == "b")
-        assert down["reason"].startswith("no answer for 0.")
+        assert re.sub(r"\b0\.\d+", "<seconds>", down["reason"]) == transcribed("<seconds>")
 
 
 async def test_a_call_to_a_process_that_is_killed_is_unknown() -> None:

@@ -15,6 +15,7 @@ from node.coordinator.state.key_rows import decode_row, execution_of
 from tests.cluster_process import running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_sealing import found_in_files, found_in_memory
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -125,14 +126,14 @@ def test_a_class_that_an_editor_has_written_is_none_until_the_tenant_makes_it(cl
 
 
 def test_what_cannot_be_marked_is_refused_with_its_cause(admin):
-    with pytest.raises(Refused, match=r"class_unknown.*data class put persnal"):
+    with pytest.raises(Refused, check=transcribed("class_unknown", "data class put persnal")):
         admin.register("typo", flow(step("a", "now", {"class": "persnal"}), subject="inputs.who"))
-    with pytest.raises(Refused, match="input 'iban' is the mask of a value"):
+    with pytest.raises(Refused, check=transcribed("iban")):
         admin.start("refund", {"iban": "[payment]"})
     several = flow(step("a", "now"), subject="inputs.who")
-    with pytest.raises(Refused, match=r"17 subjects \(limit 16\)"):
+    with pytest.raises(Refused, check=transcribed(17, 16)):
         admin.start(several, {"who": list(range(17))})
-    with pytest.raises(Refused, match="gives no text or number"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.start(several, {"who": {}})
 
 
@@ -161,7 +162,7 @@ def test_a_big_upload_is_sealed_and_the_payload_of_a_marked_result_starts_nothin
 
     assert admin.get(f"/v1/payloads/{result['$payload']}") == text
     assert support.get(f"/v1/payloads/{result['$payload']}") == "[personal]"
-    with pytest.raises(Refused, match="download it"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.run("scan", OF_ANN | {"big": result})
 
 
@@ -199,7 +200,7 @@ def test_the_list_of_a_batch_is_not_lent_before_its_people_are_known(admin):
 def test_a_fork_takes_nothing_that_an_erasure_would_miss(cluster, admin):
     two = flow(step("a", "now"), step("b", "now"), edges="a>b", **MARKS)
     path = f"/v1/executions/{admin.run(two, OF_ANN)['id']}/fork"
-    with pytest.raises(Refused, match="name another person"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.post(path, from_step="b", inputs={"email": BOB}, results={"a": BOB})
     admin.register("later", flow(step("a", "expression", expression="inputs.email")))
     older = admin.run("later", {"email": "nobody"})
@@ -319,7 +320,7 @@ def test_every_kind_of_value_is_masked_and_after_an_erasure_nothing_opens_it(clu
     assert "plugh" not in all_of(admin, executions).lower()
     assert re.fullmatch(r"\[personal, erased \d{4}-\d\d-\d\d\]", admin.inputs(executions[0])["big"])
     assert admin.ended(other)["node_results"] == OPEN
-    with pytest.raises(Refused, match="marked data of it is erased"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.post(f"/v1/executions/{executions[1]['id']}/retry")
     looks = flow(step("a", "cache", cache_op="get", cache_key="{{ inputs.email }}"), **MARKS)
     assert files_with(cluster.directory, secrets) == []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import socket
 import time
@@ -13,6 +14,7 @@ import pytest
 
 from tests.node_process import NodeProcess, node, run_cli
 from tests.small_disk import fill, mounted
+from tests.transcripts import transcribed
 from thaiyyal.client import ApiError, RetrySettings, SyncClient, Unreachable
 
 ORDER = (Path(__file__).parents[2] / "examples" / "order.json").read_text()
@@ -121,7 +123,7 @@ def test_a_second_node_on_the_same_data_is_refused_and_names_the_first(tmp_path:
         second.launch()
         assert second.wait() == 5
         [line] = second.log_text().splitlines()
-        assert f"in use by the process with pid {first.pid}" in line
+        assert re.search(rf"\bpid {first.pid}\b", line)
         with first.client() as client:
             assert client.run(NUMBER).final_output == 5
     third = NodeProcess(tmp_path / "data", "--slots", "1")
@@ -135,8 +137,7 @@ def test_a_port_that_is_taken_is_one_line(tmp_path: Path) -> None:
         second.launch(api=first.address.removeprefix("http://"))
         assert second.wait() == 5
         [line] = second.log_text().splitlines()  # nothing was founded, or joined, before
-        assert line.startswith("Error: port")
-        assert "for the API, is in use by another process; choose another one with --api" in line
+        assert line.replace(first.address.rpartition(":")[2], "<port>") == transcribed("<port>", "--api")
 
 
 def test_a_data_directory_that_cannot_be_used_is_one_line(tmp_path: Path) -> None:
@@ -146,7 +147,7 @@ def test_a_data_directory_that_cannot_be_used_is_one_line(tmp_path: Path) -> Non
     process.launch()
     assert process.wait() == 2
     [line] = process.log_text().splitlines()
-    assert line.startswith("Error: the data directory cannot be used")
+    assert line == transcribed()
 
 
 def test_a_damaged_log_is_one_line_and_not_a_guess(tmp_path: Path) -> None:
@@ -171,7 +172,7 @@ def test_a_module_with_a_fault_is_one_line(tmp_path: Path) -> None:
     process = NodeProcess(tmp_path / "data", "--slots", "1", "--load", "no.such.module")
     process.launch()
     assert process.wait() == 2
-    assert "there is no module no.such.module" in process.log_text()
+    assert process.log_text().splitlines()[-1] == transcribed("no.such.module")
 
 
 def test_a_node_that_loads_steps_says_at_its_start_and_to_doctor_that_they_reach_everything(

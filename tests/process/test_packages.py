@@ -12,7 +12,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -25,6 +24,7 @@ from tests.door_rig import one_step, put_rules
 from tests.door_rig import run as run_workflow
 from tests.node_process import ROOT, NodeProcess
 from tests.unit.test_locks import pins
+from tests.waiting import eventually
 from tests.walls import WALLED, WHY_NO_WALLS
 
 # The first test includes the build, which takes about three minutes on an idle machine. This limit only ends a hang.
@@ -195,8 +195,7 @@ def test_the_single_file_runs_steps_with_their_packages_and_goes_on_when_a_newer
         run(file, "python", "-c", "import greeting")
         assert run(place / "packages" / "bin" / "greet").strip() not in ("", str(older))
         os.kill(status["runners"]["runner_pids"][0], signal.SIGKILL)
-        while node.request("GET", "/v1/status")["runners"]["runners_lost"] == 0:
-            time.sleep(0.01)
+        eventually(lambda: node.request("GET", "/v1/status")["runners"]["runners_lost"])
         assert run_workflow(node, "look")["final_output"] == seen
         if not WHY_NO_WALLS:
             put_rules(node, WALLED)

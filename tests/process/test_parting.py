@@ -18,6 +18,7 @@ from node.worker import parting
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import run_cli
 from tests.process.worker_pool import running_pool
+from tests.transcripts import transcribed
 from tests.waiting import eventually, until
 from thaiyyal.client import Start, SyncClient
 
@@ -132,8 +133,11 @@ def test_a_preemptible_node_goes_under_load_with_no_write_in_doubt_and_no_retry_
         deadline = time.monotonic() + 5
         eventually(lambda: began_on("long read")[1:], timeout_s=5, what="the read runs elsewhere")
         (tmp_path / "written").touch()
-        while time.monotonic() < deadline and spot in cluster.alive() and cluster.members()["w0"]["running"]:
-            time.sleep(0.05)
+        eventually(
+            lambda: spot not in cluster.alive() or not cluster.members()["w0"]["running"],
+            timeout_s=deadline - time.monotonic(),
+            what="the node to hand over its tasks",
+        )
         assert not cluster.members()["w0"]["running"], "nothing is left to the deadline"
         if notice == "SIGTERM":
             assert spot.wait() == 0
@@ -190,4 +194,5 @@ def test_pools_start_the_cheapest_kind_that_can_take_what_waits_and_go_back_to_n
             scaling.terminate()
             told, _ = scaling.communicate(timeout=60)
         print(told)
-        assert told.count("no pool can take what waits in queue default and needs class=other") == 1
+        [unserved] = [line for line in told.splitlines() if "class=other" in line]
+        assert unserved == transcribed("default")

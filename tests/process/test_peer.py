@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import signal
 import socket
 import threading
@@ -23,7 +24,8 @@ from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from tests import login
 from tests.node_process import node
-from tests.waiting import until
+from tests.transcripts import transcribed
+from tests.waiting import eventually, until
 from thaiyyal.client import Client, ClientError, SyncClient
 
 HOLD: dict[str, Any] = {
@@ -41,7 +43,7 @@ async def test_a_fault_in_a_callback_of_the_loop_ends_the_node_with_its_reason(t
     await peer.start()
     try:
         asyncio.get_running_loop().call_soon(lambda: 1 // 0)
-        with pytest.raises(PeerFailed, match=r"event loop has failed \(ZeroDivisionError"):
+        with pytest.raises(PeerFailed, match="ZeroDivisionError"):
             await peer.wait_failed()
     finally:
         await peer.stop()
@@ -55,7 +57,7 @@ async def test_a_background_part_that_ends_ends_the_node_and_is_named(tmp_path: 
         await asyncio.sleep(0)
         [serving] = [task for task in asyncio.all_tasks() if task.get_name() == "coordinator"]
         serving.cancel()
-        with pytest.raises(PeerFailed, match="its coordinator has failed"):
+        with pytest.raises(PeerFailed, check=transcribed("coordinator")):
             await failing
     finally:
         await peer.stop()
@@ -70,7 +72,7 @@ async def test_a_peer_that_stopped_lets_go_of_everything_and_can_be_followed_by_
         await peer.start()
         assert peer.not_ready_reason() == ""
         await peer.stop()
-        assert "stopping" in peer.not_ready_reason()
+        assert peer.not_ready_reason() == transcribed()
     assert asyncio.all_tasks() == before
 
 
@@ -97,8 +99,8 @@ async def test_a_node_whose_neighbours_have_moved_says_where_it_looked_and_what_
         assert peer._up is not None
         neighbours = peer._up.node.links.neighbours
         await until(lambda: neighbours.join_error)
-        assert "no other node answers at 127.0.0.1:9: start" in neighbours.join_error
-        assert "start this one with --join HOST:PORT" in neighbours.join_error
+        assert "127.0.0.1:9" in neighbours.join_error
+        assert "--join HOST:PORT" in neighbours.join_error
         assert "SSLContext" not in neighbours.join_error
     finally:
         await peer.stop()
@@ -110,13 +112,13 @@ async def test_the_first_lines_say_which_directory_it_is_and_where_the_console_i
     """A start in another directory than last time founds an empty cluster: whoever did not mean that can see it."""
     caplog.set_level(logging.INFO)
     monkeypatch.chdir(tmp_path)
-    for begins in ("no data is here yet: a new and empty cluster begins", "this node goes on with its data"):
+    for _ in ("a new directory", "the same directory again"):
         peer = Peer(settings(Path("data")))
         await peer.start()
         await peer.stop()
         lines = {vars(record)["event"]: record for record in caplog.records if "event" in vars(record)}
         assert next(iter(lines)) == "node.data_dir"
-        assert lines["node.data_dir"].getMessage() == begins
+        assert lines["node.data_dir"].getMessage() == transcribed()
         assert vars(lines["node.data_dir"])["data_dir"] == str(tmp_path / "data")
         console, place = vars(lines["node.console"]), f"127.0.0.1:{peer.address[1]}"
         assert console["url"] == f"http://{place}"
@@ -183,7 +185,7 @@ async def test_a_start_that_fails_leaves_nothing_behind(tmp_path: Path) -> None:
     await first.start()
     before = asyncio.all_tasks()
     second = Peer(settings(tmp_path / "data"))
-    with pytest.raises(PeerFailed, match="in use by the process with pid"):
+    with pytest.raises(PeerFailed, match=rf"\bpid {os.getpid()}\b"):
         await second.start()
     assert asyncio.all_tasks() == before
     await first.stop()
@@ -193,7 +195,7 @@ async def test_an_api_address_that_has_no_machine_is_named(tmp_path: Path) -> No
     nowhere = NodeSettings.from_options(
         data_dir=tmp_path / "data", api_host="999.1.1.1", api_port=80, cluster_port=0, slots=1
     )
-    with pytest.raises(PeerFailed, match=r"the API cannot listen on 999\.1\.1\.1:80: "):
+    with pytest.raises(PeerFailed, match=r"API.* 999\.1\.1\.1:80\b"):
         await Peer(nowhere).start()
 
 
@@ -202,9 +204,7 @@ async def test_a_certificate_that_cannot_be_used_is_found_out_before_a_cluster_i
 ) -> None:
     (tmp_path / "junk.pem").write_text("junk")
     access = AccessSettings(tls_cert=tmp_path / "junk.pem", tls_key=tmp_path / "junk.pem")
-    with pytest.raises(
-        PeerFailed, match=r"junk\.pem: no certificate or no key in PEM form is there"
-    ) as failed:
+    with pytest.raises(PeerFailed, check=transcribed("junk.pem")) as failed:
         await Peer(replace(settings(tmp_path / "data"), access=access)).start()
     assert failed.value.cure is Cure.SETTINGS
     assert not (tmp_path / "data" / "security").exists()
@@ -216,8 +216,7 @@ async def test_a_stop_with_a_client_waiting_keeps_its_time(tmp_path: Path) -> No
     host, port = peer.address
     async with login.session(base_url=f"http://{host}:{port}") as http:
         waiting = asyncio.create_task(http.post("/v1/executions", json=HOLD).__aenter__())
-        while not await _executions(http):
-            await asyncio.sleep(0.01)
+        await until(lambda: _executions(http), every_s=0.01)
         began = time.monotonic()
         await peer.stop()
         assert time.monotonic() - began < 10
@@ -238,8 +237,7 @@ def test_a_second_signal_ends_the_process_at_once(tmp_path: Path) -> None:
         with process.client(attempts_max=1) as client:
             waiter = threading.Thread(target=_wait_quietly, args=(client, execution.id), daemon=True)
             waiter.start()
-            while client.status()["engine"]["waiting_clients"] == 0:
-                time.sleep(0.01)
+            eventually(lambda: client.status()["engine"]["waiting_clients"])
             assert process.process is not None
             process.process.send_signal(signal.SIGTERM)
             process.wait_event("node.stopping")

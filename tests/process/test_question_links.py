@@ -18,6 +18,7 @@ from node.identity.master_keys import new_key_text
 from node.values.references import PAYLOAD_BYTES_MAX
 from tests.node_process import NodeProcess, node
 from tests.process.test_signal_links import BROWSER, FORM, JSON, PUBLIC, Answer, Waiting, send, wait_signal
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import File
 from thaiyyal.client import SyncClient
@@ -113,12 +114,12 @@ def test_a_scanner_decides_nothing_and_a_second_use_says_who_has(
     assert client.get(waiting.id).status == "waiting"
 
     first = send(process, waiting.address, b"choice=voucher&worth=80&comment=my+secret", **FORM, **BROWSER)
-    assert (first.status, "You chose “Voucher”." in first.text) == (200, True)
+    assert (first.status, first.words) == (200, transcribed("Voucher"))
     result = result_of(client, waiting)
     assert (result["choice"], result["worth"], result["by"]) == ("voucher", 80, "link (ann@example.org)")
     second = send(process, waiting.address, b'{"choice": "refund"}', **JSON)
-    said = "ann@example.org, by link, chose “Voucher”"
-    assert (second.status, second.code, json.loads(second.text)["detail"]) == (410, "gone", said)
+    said = json.loads(second.text)["detail"]
+    assert (second.status, second.code, said) == (410, "gone", transcribed("ann@example.org", "Voucher"))
     later = page_of(process, waiting.address)
     assert (later.status, said in later.text) == (410, True)
     assert not re.search("cracked|my secret|<form", later.text)
@@ -137,7 +138,9 @@ def test_it_says_which_login_was_faster(process: NodeProcess, client: SyncClient
     assert "Refund 120?" in page_of(process, waiting.address).text
     client.decisions.answer(f"{waiting.id}/boss", "refund")
     name = result_of(client, waiting)["by"].removeprefix("local:")
-    assert f"{name} chose “Refund”." in page_of(process, waiting.address).text
+    page = page_of(process, waiting.address)
+    assert page.status == 410
+    assert re.search(rf"\b{re.escape(name)}\b.*Refund", page.words)
 
 
 @pytest.mark.parametrize(
@@ -178,11 +181,7 @@ def test_a_file_may_be_as_big_as_a_payload_and_is_kept_while_the_rest_is_correct
     waiting, other = asking(client), asking(client)
     too_big = form_of({"scan": bytes(PAYLOAD_BYTES_MAX + 1), "worth": "80", "choice": "voucher"})
     page = send(process, waiting.address, too_big, **MULTIPART, **BROWSER)
-    assert (page.status, "must be smaller than 64.0 MiB" in page.text, 'value="80"' in page.text) == (
-        422,
-        True,
-        True,
-    )
+    assert (page.status, page.words, 'value="80"' in page.text) == (422, transcribed("64.0 MiB"), True)
 
     scan = os.urandom(9 * 1024 * 1024)
     page = send(
@@ -241,7 +240,7 @@ def test_what_users_wrote_is_text_and_their_files_are_no_pages(
 
 def test_before_its_step_waits_it_says_so_and_takes_nothing(process: NodeProcess, client: SyncClient) -> None:
     waiting, never = (asking(client, 'link("boss")', wait_signal("first")) for _ in range(2))
-    assert "not asked yet" in page_of(process, waiting.address).text
+    assert page_of(process, waiting.address).words == transcribed()
     early = send(process, waiting.address, b'{"choice": "refund"}', **JSON)
     assert (early.status, early.headers["Retry-After"]) == (503, "5")
     client.signal(waiting.id, "first")
@@ -256,15 +255,15 @@ def test_it_ends_with_its_question(process: NodeProcess, client: SyncClient) -> 
     waiting = asking(client, timeout="50ms")
     client.wait(waiting.id, timeout_s=20)
     page = send(process, waiting.address, b"choice=refund", **FORM, **BROWSER)
-    assert (page.status, "Nobody decided in time." in page.text) == (410, True)
+    assert (page.status, page.words) == (410, transcribed())
 
 
 def test_a_question_that_does_not_say_link_shows_nothing_and_takes_nothing(
     process: NodeProcess, client: SyncClient
 ) -> None:
     waiting = asking(client, 'link("approval:boss")', link=None, approvers=None)
-    page = page_of(process, waiting.address).text
-    assert ("Please log in" in page, "Refund" in page) == (True, False)
+    page = page_of(process, waiting.address)
+    assert (page.words, "Refund" in page.text) == (transcribed(), False)
     assert send(process, waiting.address, b'{"choice": "refund"}', **JSON).status == 403
 
 
@@ -350,7 +349,7 @@ def test_that_of_an_item_which_was_passed_over_is_over_while_others_are_still_to
 
     passed_over = address(0)
     client.decisions.answer(f"{id}/first@0", "rejected")
-    assert "not asked yet" in page_of(process, address(1)).text
+    assert page_of(process, address(1)).words == transcribed()
     assert page_of(process, passed_over).status == 410
 
 
@@ -361,4 +360,4 @@ def test_it_is_over_when_a_value_was_put_in_the_place_of_the_answer(
     eventually(lambda: "cracked" in page_of(process, waiting.address).text, what="it asks")
     client.skip(waiting.id, "boss")
     page = page_of(process, waiting.address)
-    assert (page.status, "Nobody waits for an answer any more." in page.text) == (410, True)
+    assert (page.status, page.words) == (410, transcribed())

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.process.raft_cluster import Cluster, Refused, Writers, check
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 
 SMALL = {"snapshot_log_entries": 300}
 """Snapshots come often, so that restarts and catching up go through them."""
@@ -125,9 +125,11 @@ async def test_a_voter_that_was_away_past_compaction_catches_up_by_snapshot_with
         end = (await leader.ask("status"))["applied_index"]
         assert (await leader.ask("status"))["first_index"] > 5
         await away.start()
-        async with asyncio.timeout(DEADLINE_S):
-            while (await away.ask("status"))["applied_index"] < end:
-                await asyncio.sleep(0.02)
+
+        async def has_caught_up() -> bool:
+            return (await away.ask("status"))["applied_index"] >= end
+
+        await until(has_caught_up, every_s=0.02)
         assert (await away.ask("status"))["snapshot_index"] > 0
         await check(cluster, writers.acknowledged)
 

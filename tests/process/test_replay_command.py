@@ -22,6 +22,7 @@ import pytest
 from aiohttp import web
 
 from cli.replay import taking
+from cli.replay.wording import _ISOLATIONS
 from node.descriptors import open_process
 from node.replaying.change import Change
 from node.replaying.runners.messages import Setup
@@ -30,16 +31,14 @@ from node.replaying.verdicts import Verdict
 from tests import forks
 from tests.node_process import ROOT, NodeProcess, node, run_cli
 from tests.terminal import on_terminal
+from tests.transcripts import transcribed
 from thaiyyal.client import Client
 from thaiyyal.connection import RetrySettings
 
 STEPS: Final = "tests.replay_steps"
 GUIDE: Final = (ROOT / "docs" / "how-to" / "try-a-change.md").read_text()
 BLOCKS: Final = re.findall(r'```(\w+)(?: title="(.*?)")?\n(.*?)```', GUIDE, re.DOTALL)
-IN_A_NAMESPACE: Final = "steps ran without a network, in a namespace of their own"
-BY_THE_HOOK: Final = (
-    "the kernel refuses a network namespace: an audit hook denied connections and child processes"
-)
+IN_A_NAMESPACE, BY_THE_HOOK = _ISOLATIONS["namespace"], _ISOLATIONS["audit_hook"]
 soak: Final = pytest.mark.skipif(
     not os.environ.get("THAIYYAL_SOAK"), reason="each start of a process takes a second"
 )
@@ -119,6 +118,10 @@ def callers(listener: socket.socket) -> int:
         count += 1
 
 
+def without_line_numbers(message: str) -> str:
+    return re.sub(r"/\S+\.py:\d+", "<source>", message)
+
+
 def has_namespaces() -> bool:
     probe = "import ctypes, sys; u = ctypes.CDLL(None).unshare; sys.exit(u(0x40000000) and u(0x50000000))"
     return subprocess.run([sys.executable, "-S", "-c", probe]).returncode == 0
@@ -153,7 +156,7 @@ def test_a_pure_step_that_connects_to_a_listener_is_stopped_and_named(
     program = forks.AS_SCRIPT if namespace else (sys.executable, "-c", REFUSING)
     done = forks.run([*program, "replay", id, "--load", STEPS, "--node", place.node.address])
     assert done.stdout.splitlines()[1:] == [
-        f"  1  effect_in_pure_step  work: connects to 127.0.0.1:{port}",
+        transcribed("effect_in_pure_step", "work", f"127.0.0.1:{port}"),
         IN_A_NAMESPACE if namespace else BY_THE_HOOK,
     ], done.stderr
     assert (done.returncode, callers(listener)) == (1, 0)
@@ -169,17 +172,17 @@ def test_every_way_out_is_denied_and_the_process_goes_on(
         unix.listen()
         unix.setblocking(False)
         tried = [
-            (deeds("connect", port), f"connects to 127.0.0.1:{port}"),
-            (deeds("thread", port), f"connects to 127.0.0.1:{port}"),
-            (deeds("connect", port, type="awaited_deed"), f"connects to 127.0.0.1:{port}"),
-            (deeds("http", port), f"looks up localhost:{port}"),
-            (deeds("by name", port), f"connects to localhost:{port}"),
-            (deeds("datagram", port), f"sends a datagram to 127.0.0.1:{port}"),
-            (deeds("unix", path), f"connects to the Unix socket {path}"),
-            (deeds("program"), "starts the program true"),
-            (deeds("fork"), "starts a process"),
-            (deeds("spawn"), "starts a process"),
-            (deeds("native", port), "opens a connection in native code"),
+            (deeds("connect", port), transcribed(f"127.0.0.1:{port}")),
+            (deeds("thread", port), transcribed(f"127.0.0.1:{port}")),
+            (deeds("connect", port, type="awaited_deed"), transcribed(f"127.0.0.1:{port}")),
+            (deeds("http", port), transcribed(f"localhost:{port}")),
+            (deeds("by name", port), transcribed(f"localhost:{port}")),
+            (deeds("datagram", port), transcribed(f"127.0.0.1:{port}")),
+            (deeds("unix", path), transcribed(path)),
+            (deeds("program"), transcribed("true")),
+            (deeds("fork"), transcribed()),
+            (deeds("spawn"), transcribed()),
+            (deeds("native", port), transcribed()),
         ]
         others = deeds("native unix", path), deeds("surroundings"), deeds("print")
         *named, native, around, printing = verdicts(
@@ -204,10 +207,9 @@ def test_the_network_is_gone_before_a_module_is_imported(
         f"socket.create_connection(('127.0.0.1', {port}))\n"
     )
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(
-        RunnerFailed, match=rf"module eager does not load.* it connects to 127.0.0.1:{port} as it"
-    ):
+    with pytest.raises(RunnerFailed) as failed:
         asyncio.run(Runner.start(Setup(modules=("eager",))))
+    assert without_line_numbers(str(failed.value)) == transcribed("eager", f"127.0.0.1:{port}")
     assert callers(listener) == 0
 
 
@@ -219,7 +221,7 @@ def test_a_step_that_tries_again_for_ever_is_named_for_its_effect(
     [verdict] = verdicts(place.bundle(deeds()), deeds("insist", port), timeout_s=5)
     assert (verdict.outcome, verdict.differences[0].text) == (
         "effect_in_pure_step",
-        f"connects to 127.0.0.1:{port}",
+        transcribed(f"127.0.0.1:{port}"),
     )
     assert callers(listener) == 0
 
@@ -244,11 +246,11 @@ def test_a_function_that_crashes_or_eats_memory_costs_its_execution_and_printing
     document = json.loads(done.stdout)
     printing, eating, leaving, crashing, calm = document["executions"]
     assert (done.returncode, done.stderr, printing["outcome"], calm["outcome"]) == (1, "", "same", "same")
-    assert "ran out of memory" in json.dumps(eating["differences"])
+    assert "out_of_memory" in json.dumps(eating["differences"])
     assert "SystemExit" in json.dumps(leaving["differences"])
     assert (crashing["outcome"], crashing["why"]) == (
         "not_replayed",
-        "step work crashes (Segmentation fault)",
+        transcribed("work", "Segmentation fault"),
     )
     assert (document["summary"]["ok"], document["summary"]["complete"]) == (False, True)
 
@@ -256,12 +258,11 @@ def test_a_function_that_crashes_or_eats_memory_costs_its_execution_and_printing
 @soak
 def test_a_function_that_hangs_or_exits_costs_its_execution(place: Place) -> None:
     done = place.replay(*mischief(place, "stuck", "hang", "exit", "interrupt", "nothing"), "--timeout", "5s")
-    lines = [re.sub(r" +(e\.g\.|at /).*", "", line) for line in done.stdout.splitlines()[1:-1]]
-    assert lines == [
-        "  1  the same",
-        "  1  not replayed  step work has not ended after 5 s",
-        "  1  not replayed  step work exits with status 3",
-        "  1  not replayed  it ends with KeyboardInterrupt",
+    assert without_line_numbers(done.stdout).splitlines()[1:-1] == [
+        transcribed(1),
+        transcribed(1, "work", 5),
+        transcribed(1, "work", 3),
+        transcribed(1, "KeyboardInterrupt"),
     ]
 
 
@@ -290,7 +291,7 @@ def test_ctrl_c_gives_the_summary_so_far(place: Place) -> None:
         assert command.wait(30) == 130
         out.seek(0)
         heading, same, _ = out.read().splitlines()
-    assert (heading.startswith("1 execution of halted against"), same) == (True, "  1  the same")
+    assert (heading, same) == (transcribed(1, "halted"), transcribed(1))
 
 
 def test_no_process_outlives_a_command_that_is_killed(place: Place) -> None:
@@ -397,8 +398,11 @@ def sealed(place: Place) -> tuple[str, str]:
 
 def test_a_sealed_file_is_replayed_with_its_key(place: Place) -> None:
     file, key = sealed(place)
-    done = place.replay(file, "--identity", key)
-    assert (done.returncode, "1  the same" in done.stdout) == (0, True)
+    done = place.replay(file, "--identity", key, "--json")
+    assert (done.returncode, [each["outcome"] for each in json.loads(done.stdout)["executions"]]) == (
+        0,
+        ["same"],
+    )
 
 
 @soak
@@ -414,15 +418,15 @@ def test_a_key_that_cannot_be_read_leaves_whole_json(place: Place) -> None:
 def test_a_change_that_was_tried_on_nothing_is_no_success(place: Place) -> None:
     id = place.client.run(computing("lonely", "1")).id
     done = place.replay(id, "--child", place.file("stranger.json", computing("stranger", "2")))
-    assert (done.returncode, "1  the same" in done.stdout) == (1, True)
-    assert "stranger.json was not tried: none of them has run stranger" in done.stderr
+    assert (done.returncode, done.stdout.splitlines()[1]) == (1, transcribed(1))
+    assert done.stderr == transcribed("stranger.json")
 
 
 @soak
 def test_no_execution_at_all_is_no_success(place: Place) -> None:
     done = place.replay("--workflow", "never-run", "--json")
     assert (done.returncode, json.loads(done.stdout)["summary"]["ok"]) == (1, False)
-    assert "no execution of never-run matches" in done.stderr
+    assert done.stderr == transcribed("never-run")
 
 
 @soak

@@ -18,6 +18,7 @@ from node.api.router import FOUND, Route
 from node.features.api import routes
 from node.rights.permissions import ROLES, RULES, Permission
 from tests.node_process import NodeProcess, node
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -503,7 +504,7 @@ def test_who_may_not_start_a_workflow_starts_it_by_no_other_route(
     for way, body in ways.items():
         answer = author.ask(*way.split(" "), body)
         assert answer.status == 403, f"{way}: {answer}"
-        assert "rule wall forbids it" in answer.text, way
+        assert answer.json()["detail"] == transcribed("wall"), way
 
 
 def test_the_address_of_a_hook_is_for_those_who_may_write_it(
@@ -544,11 +545,11 @@ def test_without_logins_from_outside_a_rule_that_needs_them_is_refused(
     but_admins = ' unless { principal in Role::"admin" }'
     rules(admin, "")
     for text, why in (
-        (door % ("finance", but_admins), "finance is for logins from outside the cluster"),
-        (door % ("role:admin", ""), "whoever may make API tokens could be two people"),
+        (door % ("finance", but_admins), transcribed("finance")),
+        (door % ("role:admin", ""), transcribed()),
     ):
         refused = admin.ask("PUT", "/v1/access/rules", {"text": text})
-        assert (refused.json()["code"], why in refused.text) == ("nobody_could_agree", True), refused
+        assert (refused.json()["code"], refused.json()["detail"]) == ("nobody_could_agree", why), refused
     rules(admin, door % ("role:admin", but_admins))
     body = {"id": "held", "workflow": {"language": 2, "nodes": []}}
     waits = Caller(served, "author").ask("POST", "/v1/workflows", body).json()

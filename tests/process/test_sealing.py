@@ -19,6 +19,7 @@ from node.worker.redaction import forms_of
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.property.workflow.test_values_pass import json_values, nested
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import File, SyncClient
 
@@ -209,7 +210,7 @@ def test_what_a_library_prints_past_the_runner_is_withheld(cluster: Cluster) -> 
     lines = eventually(
         lambda: node.request("GET", f"/v1/executions/{talks['id']}/logs")["lines"], what="its line"
     )
-    assert "withheld" in lines[0]["text"]
+    assert lines[0]["text"] == transcribed()
     assert found_in_files(cluster.directory, said) == []
 
 
@@ -264,7 +265,7 @@ def test_keys_of_policies_are_computed_before_anything_is_sealed(cluster: Cluste
     assert MARKER not in by_default["error"]["message"]
     child = step("child", "sub_workflow", workflow_id="held", inputs={"account": "{{ inputs.of }}"})
     of_same = run(node, {"nodes": [child]}, {"of": MARKER})
-    assert "limit concurrency.max" in of_same["error"]["message"]
+    assert "concurrency.max" in of_same["error"]["message"]
     other = node.request("POST", "/v1/executions", {"workflow_id": "held", "inputs": {"account": "another"}})
     fork = f"/v1/executions/{first['id']}/fork"
     for more in ({}, {"inputs": {"account": MARKER}}):
@@ -348,7 +349,7 @@ def test_a_secret_reaches_the_service_and_nothing_else(cluster: Cluster) -> None
     assert "[secret SERVICE]" in view["final_output"]["body"]
     assert "[secret SERVICE]" in failed["error"]["message"]
     missing = run(node, {"nodes": [step("ask", "http", url=url, body="{{ secrets.NOT_THERE }}")]})
-    assert "there is no secret 'NOT_THERE'" in missing["error"]["message"]
+    assert missing["error"]["message"] == transcribed("NOT_THERE")
     listed = node.request("GET", "/v1/secrets")
     assert [secret["name"] for secret in listed["secrets"]] == ["SERVICE"]
     shown = json.dumps([view, failed, listed], ensure_ascii=False)

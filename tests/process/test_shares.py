@@ -56,16 +56,18 @@ def test_a_step_that_needs_the_whole_node_starts_while_small_ones_keep_coming(se
         client.register_workflow(taking(2.0, cpu=0.5, memory="200MiB"), workflow_id="small")
         small = [client.start(workflow_id="small").id]
         whole = client.start(taking(0.0, cpu=2, memory="1GiB")).id
-        asked, told = time.time(), ""
+        asked, reasons = time.time(), []
         while client.get(whole).status != "completed":
             assert time.time() < asked + 60
             small.append(client.start(workflow_id="small").id)
-            told += str(served.request("GET", f"/v1/executions/{whole}/why"))
+            reasons += client.why(whole)["reasons"]
             time.sleep(0.5)
         ran = client.get(whole).final_output
         others = [client.wait(id).final_output for id in small]
-    assert "needs 2 processors, 1 GiB" in told
-    assert "fills up no further" in told
+    details = [reason["detail"] for reason in reasons if reason["code"] == "no_room"]
+    assert any(detail["needs"] == {"cpu": 2, "memory": 1 << 30} and detail["kept"] for detail in details), (
+        reasons
+    )
     assert not any(other["began"] < ran["ended"] and ran["began"] < other["ended"] for other in others)
     assert any(other["began"] > ran["ended"] for other in others)
     before = [other for other in others if other["ended"] <= ran["began"]]

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.node_process import NodeProcess, node, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
@@ -48,6 +49,12 @@ class Answer(NamedTuple):
     @property
     def code(self) -> str:
         return str(json.loads(self.text)["code"])
+
+    @property
+    def words(self) -> str:
+        """The text that a browser shows for this page, with a placeholder for each date."""
+        text = " ".join(re.sub(r"<[^>]*>", " ", self.text.partition("<body>")[2]).split())
+        return re.sub(r"\w{3}, \d+ \w{3} \d{4}", "<date>", text)
 
 
 def send(process: NodeProcess, address: str, body: bytes | None = b"{}", **headers: str) -> Answer:
@@ -200,13 +207,14 @@ def test_a_click_sends_nothing_and_its_page_has_a_button_that_does(
     waiting = started(client, "paid", wait_signal("paid"))
     page = send(process, waiting.address + "?from=mail", None, **BROWSER)
     assert (page.status, page.headers["Content-Type"]) == (200, "text/html; charset=utf-8")
-    assert re.search('<form method="post">.*>Continue</button>', page.text)
+    assert re.search('<form method="post">.*</button>', page.text)
+    assert page.words == transcribed()
     assert "<script" not in page.text
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
     assert waiting.id not in page.text
     assert client.get(waiting.id).status == "waiting"
     pressed = send(process, waiting.address + "?from=mail", b"", **FORM, **BROWSER, Origin="null")
-    assert (pressed.status, "Thank you" in pressed.text) == (200, True)
+    assert (pressed.status, pressed.words) == (200, transcribed())
     assert taken(client, waiting) == {"from": "mail"}
     assert send(process, waiting.address, None, **BROWSER).status == 410
 
@@ -233,7 +241,7 @@ def test_approvers_are_not_passed_over(process: NodeProcess, client: SyncClient)
     waiting = started(
         client, "approval:boss", {"id": "boss", "type": "approval", "data": {"approvers": names}}
     )
-    assert "log in" in send(process, waiting.address, None).text
+    assert send(process, waiting.address, None).words == transcribed()
     refused = send(process, waiting.address, b'{"approved": true}', **JSON)
     assert (refused.status, refused.code) == (403, "not_an_approver")
     assert "ann" not in refused.text
@@ -310,5 +318,5 @@ def test_without_an_execution_there_is_none(client: SyncClient) -> None:
         "data": {"value": 1},
         "policy": {"rate": {"key": "link('a')", "per_second": 1}},
     }
-    with pytest.raises(ApiError, match=r"link\(\) is for steps that run"):
+    with pytest.raises(ApiError, check=transcribed("link()")):
         client.start(workflow={"language": 2, "nodes": [keyed], "edges": []})

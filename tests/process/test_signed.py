@@ -16,6 +16,7 @@ from node.rights.rules import read
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import ROOT
 from tests.ssh_keys import NAMESPACE, Key, ssh_keygen
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, command
 from tests.waiting import eventually
 
@@ -56,7 +57,7 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
     async def said(line: str, status: int = 0) -> str:
         result = await command(*line.split())
         assert result.status == status, result
-        return " ".join(f"{result.out} {result.err}".split())
+        return " ".join(f"{result.out} {result.err}".split()).replace(ann.fingerprint, "<ann's key>")
 
     ann, file = Key(tmp_path / "ann"), tmp_path / "refund.yaml"
     file.write_bytes(codecs.BOM_UTF8 + REFUND.replace("\n", "\r\n").encode())
@@ -65,17 +66,17 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
     ssh_keygen("-Y", "sign", "-n", NAMESPACE, "-f", ann.path, file)
     register = "workflows register refund.yaml --signature refund.yaml.sig"
 
-    assert "refund.yaml.sig: its key, SHA256:" in await said(register, 4)
+    assert await said(register, 4) == transcribed("refund.yaml.sig", "<ann's key>")
     for line in (
         "access keys add ann ann",
         register.replace("refund.yaml.sig", "ann"),
         register.replace("refund.yaml ", "ann "),
     ):
         refusal = await said(line, 2)
-        assert "ann: this is a private key, and was not sent" in refusal
+        assert refusal == transcribed("ann")
         assert ann.path.read_text().splitlines()[1] not in refusal
-    assert ann.fingerprint in await said("access keys add ann ann.pub")
-    assert "refund version 1, signed by ann" in await said(register)
+    assert "<ann's key>" in await said("access keys add ann ann.pub")
+    assert await said(register) == transcribed("refund", 1, "ann")
     await said("workflows register old.yaml")
     plan = voter.request("POST", "/v1/access/rules:plan", {"text": RULES[0]})
     assert [each["thing"] for each in plan["changes"]] == ["workflow old"]
@@ -83,8 +84,8 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
     voter.kill()
     await asyncio.to_thread(voter.start)
     monkeypatch.setenv("THAIYYAL_NODE", voter.address)
-    assert ann.fingerprint in await said("access keys list")
-    assert "signed by ann" in await said("workflows show refund")
+    assert "<ann's key>" in await said("access keys list")
+    assert await said("workflows show refund") == transcribed("ann")
     await said("access rules put signed.cedar")
     monkeypatch.setenv("THAIYYAL_NODE", worker.address)
     check = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}, "cluster": True}
@@ -93,17 +94,19 @@ async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_sign
         timeout_s=20,
         what="the worker hears of the rule",
     )
-    assert "without a signature (it names ann)" in await said("access why workflows:write refund")
-    assert "yes" in await said("access why workflows:write refund --signer ann")
+    assert await said("access why workflows:write refund") == transcribed("ann")
+    assert await said("access why workflows:write refund --signer ann") == transcribed()
     assert "ssh-keygen -Y sign" in await said("workflows register old.yaml", 4)
-    assert "refund version 1, signed by ann" in await said(register)
-    assert "its line ends were CRLF" in await said(register.replace("refund.yaml ", "old.yaml "), 4)
+    assert await said(register) == transcribed("refund", 1, "ann")
+    assert await said(register.replace("refund.yaml ", "old.yaml "), 4) == transcribed("CRLF")
     assert "42" in await said("run --id refund")
     await said(f"access keys remove ann {ann.fingerprint}")
-    assert "is nobody's" in await said(register, 4)
+    assert await said(register, 4) == transcribed()
     audit = json.loads(await said("audit list --json"))
-    told = {(each["action"], each.get("about", "")[-13:]) for each in audit["records"]}
-    assert {("registerWorkflow", "signed by ann"), ("addSigningKey", ann.fingerprint[-13:])} <= told
+    for action, ending in (("registerWorkflow", " ann"), ("addSigningKey", "<ann's key>")):
+        assert any(
+            each["action"] == action and each.get("about", "").endswith(ending) for each in audit["records"]
+        )
 
 
 async def test_the_bill_of_materials_has_step_modules_as_they_were_loaded(
@@ -114,7 +117,7 @@ async def test_the_bill_of_materials_has_step_modules_as_they_were_loaded(
     components = json.loads(result.out)["components"]
     files = {each["name"]: each["hashes"][0]["content"] for each in components if each["type"] == "file"}
     assert files == {name: sha256(source).hexdigest() for name, source in MODULES.items()}
-    assert "shop_rates has changed on disk" in result.err
+    assert result.err == transcribed("shop_rates")
     assert "shop_steps" not in result.err
     packages = {each["purl"].partition("@")[0] for each in components if "purl" in each}
     assert {"pkg:pypi/aiohttp", "pkg:npm/react", "pkg:npm/%40xyflow/react"} <= packages

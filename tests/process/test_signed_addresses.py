@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from pathlib import Path
 from typing import Any
@@ -53,4 +54,4 @@ def test_an_object_is_put_and_got_by_signed_addresses(tmp_path: Path) -> None:
             assert (stored.read(), stored.headers["Content-Type"]) == (PNG, "image/png")
         assert ask(running, 2, url=signed("GET", store, "shop/logo.png"))["final_output"] == picture
         refused = ask(running, 2, url=signed("GET", store, NAME).replace("Signature=", "Signature=0"))
-        assert "answered 403" in refused["error"]["message"]
+        assert re.search(r" 403\b", refused["error"]["message"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from cli.main import main
 from tests.cluster_load import restart
 from tests.cluster_process import Cluster, running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal.errors import ApiError
@@ -98,37 +100,38 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     file = tmp_path / "orders.json"
     definition = {"workflow": "order", "when": lines(tmp_path / "in", {"n": 1}, {"number": 2}, {"n": 3})}
     file.write_text(json.dumps(definition), "utf-8")
-    assert "input 'n' is required" in command("schedules", "put", "orders", str(file), "--dry-run")
-    assert "on each message of lines.added" in command("schedules", "put", "orders", str(file))
+    assert command("schedules", "put", "orders", str(file), "--dry-run") == transcribed("n")
+    assert command("schedules", "put", "orders", str(file)).splitlines()[0] == transcribed("lines.added")
     log = ended(client, "orders", 3)
     assert [each.what for each in log] == ["started", "refused", "started"]
     refused = log[1].execution_id
-    shown = command("schedules", "show", "orders")
-    assert "3 taken, 1 refused" in shown
-    assert f"partition 0: on {cluster.ids['w0']}, position 32" in shown
-    assert "1 refused" in command("schedules", "list")
+    shown = command("schedules", "show", "orders").splitlines()
+    counts, partition = (line for line in shown if "lines==" in line or cluster.ids["w0"] in line)
+    assert (counts, partition) == (transcribed(3, 1), transcribed(cluster.ids["w0"], 32))
+    assert re.search(r"\b1 \w+", counts)[0] in command("schedules", "list"), "the number of refused messages"
     assert f"--delivery {refused}" in command("schedules", "log", "orders")
     assert "schedule_event" in command("get", refused)
-    assert "no message waits" in command("schedules", "next", "orders")
+    assert command("schedules", "next", "orders") == transcribed()
 
-    with pytest.raises(ApiError, match="fork it with others"):
+    with pytest.raises(ApiError, check=transcribed()):
         client.fork(refused, "a")
     assert client.wait(client.fork(refused, "a", inputs={"n": 7}).id).final_output == 7
     definition["inputs"] = {"n": "{{ schedule.event.n ?? schedule.event.number }}"}
     client.schedules.put("orders", definition)
     assert client.wait(client.schedules.run("orders", delivery=refused).id).final_output == 2
-    assert "goes on from earliest" in command("schedules", "begin", "orders", "earliest")
+    assert command("schedules", "begin", "orders", "earliest") == transcribed("earliest")
     assert [each.status for each in ended(client, "orders", 7)[3:]] == ["completed"] * 4
     with pytest.raises(ApiError, match="orders"):
         client.packages.remove(client.schedules.get("orders").trigger.package)
 
     definition["when"]["lines.added"]["folder"] += "-gone"
-    with pytest.raises(ApiError, match=r"lines\.added cannot be read: .*No such file"):
+    with pytest.raises(ApiError, check=transcribed("lines.added", "No such file")):
         client.schedules.dry_run("orders", definition)
     file.write_text(json.dumps(definition), "utf-8")
     assert "--positions keep" in command("schedules", "put", "orders", str(file))
     assert "No such file" in command("schedules", "put", "orders", str(file), "--positions", "forget")
-    assert "orders fails" in command("doctor")
+    findings = json.loads(command("doctor", "--json"))["findings"]
+    assert [each["text"] for each in findings if "orders" in each["text"]] == [transcribed()]
     client.schedules.delete("orders")
 
 
@@ -171,7 +174,7 @@ def test_a_message_of_too_many_values_is_refused_and_kept_as_text_and_the_next_g
     client.schedules.put("wide", {"workflow": "order", "when": lines(tmp_path, wide, {"n": 2})})
     refused, following = ended(client, "wide", 2)
     assert (refused.what, following.status) == ("refused", "completed")
-    assert "kept as JSON text: it has more than" in client.get(refused.execution_id).error.message
+    assert client.get(refused.execution_id).error.message == transcribed()
     inputs = {"n": "{{ length(schedule.event) }}"}
     client.schedules.put("wide", {"workflow": "order", "when": lines(tmp_path), "inputs": inputs})
     again = client.wait(client.schedules.run("wide", delivery=refused.execution_id).id)

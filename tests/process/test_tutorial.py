@@ -12,7 +12,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Final
 from urllib.request import Request, urlopen
@@ -20,6 +19,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.terminal import Screen
+from tests.waiting import wait_for_process
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "tutorial.md"
 BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE.read_text(), re.M | re.S)
@@ -71,12 +71,19 @@ class Terminal:
 
     def wait_for(self, shown: str) -> None:
         """Until all of it is there, behind what was seen before."""
-        deadline = time.monotonic() + WAIT_S
-        while (place := place_of(shown, (text := self.screen.text())[self.seen :])) < 0:
-            assert "a command failed" not in text, text
-            assert time.monotonic() < deadline, f"not seen:\n{shown}\nbut:\n{text}"
-            time.sleep(0.05)
-        self.seen += place
+
+        def place() -> int:
+            return place_of(shown, self.screen.text()[self.seen :])
+
+        wait_for_process(
+            self.shell,
+            lambda: place() >= 0 or "a command failed" in self.screen.text(),
+            log=self.screen.text,
+            what=shown,
+            timeout_s=WAIT_S,
+        )
+        assert place() >= 0, self.screen.text()
+        self.seen += place()
 
     def end(self) -> None:
         """Ctrl-C, and the end of the shell."""

@@ -18,6 +18,7 @@ from node.worker.running_as import RunnerUser
 from node.worker.walls import turns, walled
 from node.worker.walls.wall import counts_processes_apart
 from tests.process.worker_pool import is_alive, key_of
+from tests.transcripts import transcribed
 from tests.waiting import until
 from tests.walls import WALLED, needs_walls, walled_pool
 from workflow.steps.base import NamedClient
@@ -148,7 +149,7 @@ async def test_a_runner_has_no_credentials_and_no_big_values_but_those_of_its_ta
         )
         for digest in (manifest.reference.hash, manifest.chunks[0]):
             result = await pool.run("evaluate", data={"code": read.format(digest)})
-            assert "the task names no such value" in result.error.message
+            assert result.error.message == transcribed()
 
 
 async def test_a_node_without_walls_gives_such_tasks_back_unstarted(monkeypatch):
@@ -156,7 +157,7 @@ async def test_a_node_without_walls_gives_such_tasks_back_unstarted(monkeypatch)
     async with walled_pool() as pool:
         lost = (await pool.outcome(pool.submit("whoami"))).lost
         assert (lost.code, lost.started) == ("not_taken", False)
-        assert "install the package bubblewrap" in lost.reason
+        assert lost.reason == transcribed("bubblewrap")
         assert await pool.value("number", data={"value": 1}) is not None, "built-in steps need none"
 
 
@@ -208,7 +209,7 @@ async def test_a_thread_that_prints_without_end_does_not_fill_the_log_of_the_nod
             "[thread.start(), thread.join()]"
         )
         assert 0 < len(pool.logs) < 150
-        assert any("prints too much" in line.text for line in pool.logs)
+        assert [line.text for line in pool.logs if line.text.strip("x")] == [transcribed()]
 
 
 async def test_a_runner_that_asks_and_does_not_read_the_answers_is_replaced(monkeypatch):
@@ -223,7 +224,7 @@ type(outbox.asks).answered = lambda *_: threading.Event().wait()
     async with walled_pool() as pool:
         lost = (await pool.outcome(pool.submit("evaluate", data={"code": code}))).lost
         assert lost is not None
-        assert "does not read" in lost.reason
+        assert lost.reason == transcribed()
 
 
 async def test_a_fork_loop_meets_a_bound_and_walled_processes_go_first_when_memory_runs_out():

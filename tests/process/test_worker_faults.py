@@ -16,6 +16,7 @@ from node.worker.messages import Lost, TaskKey
 from node.worker.runner import RESULTS_HELD_MAX
 from node.worker.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool
+from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 
 CANCEL_S_MAX = 0.2  # the promise; the machine may be busy, so tests allow this much more:
@@ -45,13 +46,13 @@ def lost_of(under_test: PoolUnderTest, key: TaskKey) -> Lost:
 @pytest.mark.parametrize(
     ("how", "code", "text"),
     [
-        ("exit", "runner_died", "exit status 7"),
-        ("segfault", "runner_died", "SIGSEGV"),
-        ("kill", "out_of_memory", "SIGKILL"),
+        ("exit", "runner_died", transcribed(7)),
+        ("segfault", "runner_died", transcribed("SIGSEGV")),
+        ("kill", "out_of_memory", transcribed("SIGKILL")),
     ],
 )
 async def test_a_step_that_ends_its_runner_is_at_fault_and_the_runner_is_replaced(
-    how: str, code: str, text: str
+    how: str, code: str, text: Transcribed
 ):
     async with running_pool() as under_test:
         (pid,) = under_test.pool.stats().runner_pids
@@ -59,7 +60,7 @@ async def test_a_step_that_ends_its_runner_is_at_fault_and_the_runner_is_replace
         await under_test.outcome(key)
         lost = lost_of(under_test, key)
         assert (lost.code, lost.started, lost.at_fault) == (code, True, True)
-        assert text in lost.reason
+        assert lost.reason == text
         await still_works(under_test)
         assert under_test.pool.stats().runner_pids != (pid,)
 
@@ -183,7 +184,7 @@ async def test_a_cpu_step_that_overruns_its_time_fails_with_timeout_and_innocent
         error = (await under_test.result(guilty)).error
         assert error is not None
         assert (error.code, error.node, error.retryable) == ("timeout", "it", True)
-        assert error.message == "error executing node it: the step took longer than 0.3 s"
+        assert error.message == transcribed("it", "0.3")
         for key in behind:
             assert (await under_test.result(key)).error is None
         await still_works(under_test)
@@ -223,7 +224,7 @@ async def test_an_async_step_that_blocks_the_event_loop_is_found_out(tmp_path: P
         error = (await under_test.result(guilty)).error
         assert error is not None
         assert error.code == "timeout"
-        assert "did not yield to the event loop" in error.message
+        assert error.message == transcribed()
         await under_test.outcome(innocent)
         lost = lost_of(under_test, innocent)
         assert (lost.code, lost.started, lost.at_fault) == ("runner_hung", True, False)
@@ -236,7 +237,7 @@ async def test_an_async_step_that_blocks_the_event_loop_beyond_its_own_time_is_e
             await under_test.run("block_loop", data={"file": str(tmp_path / "blocking")}, deadline_s=0.2)
         ).error
         assert error is not None
-        assert error.message == "error executing node it: the step took longer than 0.2 s"
+        assert error.message == transcribed("it", "0.2")
         await still_works(under_test)
 
 
@@ -404,7 +405,7 @@ async def test_a_runner_that_sends_garbage_is_replaced_and_the_node_goes_on(what
         key = under_test.submit("send_garbage", data={"what": what})
         await under_test.outcome(key)
         assert lost_of(under_test, key).code == "runner_died"
-        assert "what is no message" in lost_of(under_test, key).reason
+        assert lost_of(under_test, key).reason == transcribed()
         assert under_test.pool.stats().garbage == 1
         await still_works(under_test)
 
@@ -433,25 +434,25 @@ async def test_a_result_for_a_task_that_the_runner_does_not_have_is_counted_and_
 
 async def test_a_runner_that_dies_while_it_starts_is_a_clear_error():
     under_test = PoolUnderTest(load=("tests.process.worker_steps_deadly",))
-    with pytest.raises(WorkerStartFailed, match="exit status 5"):
+    with pytest.raises(WorkerStartFailed, check=transcribed(5)):
         await under_test.pool.start()
 
 
 async def test_a_module_that_raises_is_named_with_the_error():
     under_test = PoolUnderTest(load=("tests.process.worker_steps_raising",))
-    with pytest.raises(WorkerStartFailed, match=r"worker_steps_raising does not load: ZeroDivisionError"):
+    with pytest.raises(WorkerStartFailed, check=transcribed("worker_steps_raising", "ZeroDivisionError")):
         await under_test.pool.start()
 
 
 async def test_a_step_type_with_the_name_of_a_built_in_one_is_refused():
     under_test = PoolUnderTest(load=("tests.process.worker_steps_clash",))
-    with pytest.raises(WorkerStartFailed, match="step type number, which is built in"):
+    with pytest.raises(WorkerStartFailed, check=transcribed("number")):
         await under_test.pool.start()
 
 
 async def test_a_runner_that_is_never_ready_is_given_up():
     under_test = PoolUnderTest(load=("tests.process.worker_steps_slow",), start_timeout_s=0.5)
-    with pytest.raises(WorkerStartFailed, match=r"not ready after 0\.5 s"):
+    with pytest.raises(WorkerStartFailed, check=transcribed("0.5")):
         await under_test.pool.start()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import time
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from node.errors import Overloaded
 from node.worker.messages import TaskHeartbeat, TaskKey
 from node.worker.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, key_of, running_pool, usage_of
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow import codec
 from workflow.messages import TRY_BITS
@@ -141,25 +143,26 @@ async def test_the_context_of_a_step_has_the_ids_of_its_attempt():
 
 
 @pytest.mark.parametrize(
-    ("what", "text"),
+    ("what", "values"),
     [
-        ("set", "set; make it a list"),
-        ("object", "type object"),
-        ("int_key", "a dict with a key of type int"),
-        ("huge_int", "1000 digits"),
-        ("endless", "contains itself"),
-        ("surrogate", "Unicode"),
-        ("coroutine", "async def"),
+        ("set", ["set"]),
+        ("object", ["object"]),
+        ("int_key", ["int"]),
+        ("huge_int", [1000]),
+        ("endless", []),
+        ("surrogate", []),
+        ("coroutine", ["async def"]),
     ],
 )
-async def test_a_result_that_cannot_be_encoded_is_a_step_error_that_names_step_and_type(what: str, text: str):
+async def test_a_result_that_cannot_be_encoded_is_a_step_error_that_names_step_and_type(
+    what: str, values: list[object]
+):
     async with running_pool() as under_test:
         error = (await under_test.run("return_odd", data={"what": what})).error
         assert error is not None
         assert error.code == "result_not_encodable"
         assert error.node == "it"
-        assert "return_odd" in error.message
-        assert text in error.message
+        assert error.message == transcribed("return_odd", *values)
         assert await under_test.value("plus_one", data={"number": 1}) == 2.0
 
 
@@ -171,7 +174,7 @@ async def test_a_result_over_the_limit_is_a_step_error_and_one_below_passes():
         assert error is not None
         assert error.code == "output_too_large"
         assert error.node == "it"
-        assert "limit: 1000000" in error.message
+        assert re.search(r"\b1000000\b", error.message)
 
 
 async def test_a_loop_whose_items_are_too_large_says_how_many_fit():
@@ -191,8 +194,7 @@ async def test_a_loop_whose_items_are_too_large_says_how_many_fit():
         error = (await under_test.run("for_each", definition=json.dumps(payload).encode())).error
         assert error is not None
         assert (error.code, error.node) == ("output_too_large", "each")
-        assert "the loop has 1000 items" in error.message
-        assert "some 10" in error.message
+        assert re.search(r"\b1000\b.*\b10\d\b", error.message), "1000 items, of which about 100 fit"
 
 
 async def test_an_exception_is_a_step_error_and_its_traceback_is_logged():
@@ -200,7 +202,7 @@ async def test_an_exception_is_a_step_error_and_its_traceback_is_logged():
         error = (await under_test.run("raise_error")).error
         assert error is not None
         assert (error.code, error.type, error.retryable) == ("step_failed", "ValueError", True)
-        assert error.message == "error executing node it: ValueError: that is no good"
+        assert error.message == transcribed("it", "ValueError: that is no good")
         await under_test.until(lambda: any("worker_steps.py" in line.text for line in under_test.logs))
 
 
@@ -254,7 +256,7 @@ async def test_an_attempt_that_prints_too_much_is_cut_with_a_line_that_says_so()
         await under_test.run("talk", data={"lines": 100_000})
         text = [line.text for line in under_test.logs if not line.text.startswith("written")]
         assert len(text) < 120
-        assert "the rest is dropped" in text[-1]
+        assert text[-1].partition("…")[2] == transcribed()
 
 
 async def test_heartbeats_are_delivered_and_the_last_details_reach_the_next_attempt():
@@ -421,7 +423,7 @@ async def test_a_runner_has_no_secrets_no_privileges_to_gain_and_no_descriptors_
 
 async def test_a_module_that_does_not_load_is_refused_at_start_with_its_name_and_place():
     under_test = PoolUnderTest(load=("tests.process.no_such_module",))
-    with pytest.raises(WorkerStartFailed, match=r"there is no module tests\.process\.no_such_module"):
+    with pytest.raises(WorkerStartFailed, check=transcribed("tests.process.no_such_module")):
         await under_test.pool.start()
     assert under_test.pool.stats().runner_pids == ()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
@@ -15,6 +16,7 @@ from cli.main import main
 from cli.workflow_folder_plan import make_plan
 from tests.node_process import NodeProcess, node
 from tests.ssh_keys import Key
+from tests.transcripts import Transcribed, note_command, transcribed
 from thaiyyal.client import Client, SyncClient
 
 Run = Callable[..., str]
@@ -42,7 +44,11 @@ def run(
             main([group, *line.split()])
         out, err = capsys.readouterr()
         assert ended.value.code == status, out + err
-        return out if "--json" in line else out + err
+        if "--json" in line:
+            return out
+        text = re.sub(r"local:\S+", "<login>", out + err)
+        note_command([group], text)
+        return text
 
     return said
 
@@ -78,22 +84,22 @@ def test_plan_after_apply_shows_nothing_and_after_a_change_by_hand_that_one(
     write(order=flow(1), package={"name": "no workflow"})
     yaml = "nodes:\r\n- {type: number, id: a, data: {value: 1.50}}\r\n_f: {name: x, $bytes: AA==}\r\n"
     Path("w/refund.YML").write_bytes(yaml.encode("utf-16"))
-    assert "order: new\nrefund: new\n" in run("plan w --check", 1)
-    assert "order@1 is live" in run("apply w --reason c0ffee")
+    assert run("plan w --check", 1) == transcribed("order", "refund")
+    assert run("apply w --reason c0ffee") == transcribed("order@1")
     assert client.releases.labels("order").moves[0].reason == "c0ffee"
     assert states(run, "--check") == {}
 
     client.register_workflow(flow(2), workflow_id="order")
     assert states(run) == {"order": "changed_by_hand"}
-    assert "~ step a, data.value\n    - 1\n    + 2" in run("diff order@1 order")
-    assert "made version 2 live" in run("apply w", 1)
-    assert "order@1 is live" in run("apply w --force")
+    assert run("diff order@1 order") == transcribed("data.value", "- 1\n    + 2")
+    assert run("apply w", 1) == transcribed(2)
+    assert run("apply w --force") == transcribed("order@1")
     assert states(run) == {}
 
     write(order=flow(1, _notes=[{"id": "n", "text": "hello"}]))
     assert states(run) == {"order": "redrawn"}
-    assert "order@1 is live" in run("apply w")
-    assert "order@3 is live" in run("apply w --on code=42")
+    assert run("apply w") == transcribed("order@1")
+    assert run("apply w --on code=42") == transcribed("order@3")
     assert states(run, "--on code=42") == {}
 
 
@@ -107,10 +113,10 @@ def test_a_change_by_hand_that_is_exported_becomes_that_of_the_file(run: Run, cl
     run("apply w")
     for value in (3, 4):
         write(order=flow(value))
-        assert f"order@{value} is held" in run("apply w --hold")
+        assert run("apply w --hold") == transcribed(f"order@{value}")
     run("plan w --hold --check")
     assert states(run) == {"order": "held"}
-    assert "order@4 is live" in run("apply w")
+    assert run("apply w") == transcribed("order@4")
     assert client.get_workflow("order").name == "Orders"
 
 
@@ -119,10 +125,10 @@ def test_export_writes_more_than_a_page_under_names_that_every_system_takes(
 ) -> None:
     for id in ("Order", "order", "a:b", ".x", "con", "v1.json", *(f"n{n}" for n in range(96))):
         client.register_workflow(flow(1, workflow_id="other"), workflow_id=id)
-    assert "102 written" in run("export w")
+    assert re.search(r"\b102\b", run("export w"))
     names = {path.stem for path in Path("w").glob("[!n]*")}
     assert names == {"%4Frder", "order", "a%3Ab", "%2Ex", "%63on", "v1.json"}
-    assert "102 unchanged" in run("plan w --prune --check")
+    assert run("plan w --prune --check") == transcribed(102)
 
 
 def test_apply_neither_undoes_a_rollback_nor_cuts_into_a_release(run: Run, client: SyncClient) -> None:
@@ -130,15 +136,15 @@ def test_apply_neither_undoes_a_rollback_nor_cuts_into_a_release(run: Run, clien
         write(order=flow(value))
         run("apply w")
     run("rollback order")
-    assert "order: turned back" in run("apply w --force")
+    assert run("apply w --force") == transcribed("order")
     run("plan w --check", 1)
     write(order=flow(3))
     run("apply w --hold")
     run("release order@3 --steps 5%,100%")
-    assert "order: in a release" in run("apply w")
+    assert run("apply w") == transcribed("order")
     write(order=flow(4))
-    assert "order@3 is being released" in run("apply w --force", 1)
-    assert "order@4 is held" in run("apply w --hold")
+    assert run("apply w --force", 1) == transcribed("order@3")
+    assert run("apply w --hold") == transcribed("order@4")
     assert client.get_workflow("order").version == 1
 
 
@@ -146,56 +152,56 @@ def test_a_caller_breaks_unless_the_folder_mends_it(run: Run) -> None:
     write(order=flow(1), checkout=caller())
     run("apply w")
     write(order=flow(1, **NEEDS_N))
-    assert "checkout@1, step call" in run("diff order w/order.json")
-    assert "it breaks checkout@1" in run("apply w", 1)
+    assert run("diff order w/order.json") == transcribed("checkout@1", "call")
+    assert run("apply w", 1) == transcribed("checkout@1")
     write(checkout=caller(m=1))
-    assert "it breaks checkout.json" in run("apply w", 1)
+    assert run("apply w", 1) == transcribed("checkout.json")
     write(checkout=caller(n=1))
-    assert "order@2 is live\ncheckout@2 is live" in run("apply w")
+    assert run("apply w") == transcribed("order@2", "checkout@2")
 
 
 @pytest.mark.parametrize(
     ("name", "content", "why"),
     [
-        ("z.json", '{"nodes": [{"id": "a", "type": "nmber"}]}', "z.json:1:"),
-        ("z.json", "<<<<<<< HEAD", "not JSON"),
-        ("z.json", '{"nodes": [], "n": 1e999}', "beyond"),
-        ("z.json", '{"nodes": ' + "[" * 400 + "]" * 400 + "}", "deep"),
-        ("order.yaml", "nodes: []", "both the workflow order"),
-        ("order copy.json", '{"nodes": []}', "rename it"),
+        ("z.json", '{"nodes": [{"id": "a", "type": "nmber"}]}', transcribed("z.json:1:")),
+        ("z.json", "<<<<<<< HEAD", transcribed("z.json")),
+        ("z.json", '{"nodes": [], "n": 1e999}', transcribed("z.json")),
+        ("z.json", '{"nodes": ' + "[" * 400 + "]" * 400 + "}", transcribed("z.json")),
+        ("order.yaml", "nodes: []", transcribed("order.yaml", "order.json")),
+        ("order copy.json", '{"nodes": []}', transcribed("order copy.json")),
     ],
     ids=range(6),
 )
 def test_one_bad_file_keeps_all_from_being_sent(
-    run: Run, client: SyncClient, name: str, content: str, why: str
+    run: Run, client: SyncClient, name: str, content: str, why: Transcribed
 ) -> None:
     write(order=flow(1))
     Path("w", name).write_text(content)
-    assert why in run("apply w --force", 1)
+    assert run("apply w --force", 1) == why
     assert client.list_workflows()[0] == ()
 
 
 def test_prune_deletes_nothing_by_mistake(run: Run, client: SyncClient) -> None:
     client.register_workflow(flow(1), workflow_id="order")
-    assert "no workflow files" in run("apply w --prune --force", 2)
+    assert run("apply w --prune --force", 2) == transcribed()
     assert "does not exist" in run("apply ww --prune --force", 2)
     write(checkout=caller())
-    assert "the right folder?" in run("apply w --prune", 1)
+    assert run("apply w --prune", 1) == transcribed()
     run("apply w")
     run("put nightly --workflow order --every 1d", group="schedules")
-    assert "started by checkout, schedule nightly" in run("apply w --prune", 1)
+    assert run("apply w --prune", 1) == transcribed("checkout", "nightly")
     run("delete nightly", group="schedules")
     write(checkout=flow(1), order={"nods": []})
-    assert "has no `nodes`" in run("apply w --prune --force", 1)
+    assert run("apply w --prune --force", 1) == transcribed("nodes")
     Path("w/old").mkdir()
     moved = Path("w/order.json").rename("w/old/order.json")
-    assert "subfolder" in run("apply w --prune", 1)
+    assert run("apply w --prune", 1) == transcribed()
     Path("w/old/eu").mkdir()
     for name in ("w/old/eu/order.json", "w/order.json.txt"):
         moved = moved.rename(name)
-        assert f"{name} is not read" in run("apply w --prune", 1)
+        assert run("apply w --prune", 1) == transcribed(name)
     moved.unlink()
-    assert "order is deleted" in run("apply w --prune")
+    assert run("apply w --prune") == transcribed("order")
     assert [each.id for each in client.list_workflows()[0]] == ["checkout"]
 
 
@@ -203,17 +209,17 @@ def test_a_file_that_was_registered_under_another_id_is_not_doubled(run: Run, cl
     write(Order=flow(1))
     run("register w/Order.json")
     for line in ("apply w", "export w"):
-        assert "the registered order" in run(line, 1)
+        assert run(line, 1) == transcribed("order")
     run("apply w --force")
-    assert "1 written" in run("export w order")
+    assert run("export w order") == transcribed(1)
     write(pay=flow(1, workflow_id="payment"))
     client.register_workflow(flow(1, workflow_id="payment"))
-    assert "payment would be deleted" in run("apply w --prune", 1)
+    assert run("apply w --prune", 1) == transcribed("payment")
 
 
 def test_export_tells_of_a_workflow_that_apply_would_make_live(run: Run, client: SyncClient) -> None:
     client.register_workflow(flow(1), workflow_id="draft", hold=True)
-    assert "apply makes this file live" in run("export w")
+    assert run("export w") == transcribed("draft")
 
 
 def test_nothing_is_sent_to_a_cluster_that_changed_since_the_plan(
@@ -226,7 +232,7 @@ def test_nothing_is_sent_to_a_cluster_that_changed_since_the_plan(
 
     write(a=flow(1), b=flow(1))
     monkeypatch.setattr(workflow_folder, "make_plan", overtaken)
-    assert "b has changed on the cluster" in run("apply w --force", 1)
+    assert run("apply w --force", 1) == transcribed("b")
     run("show a", 4)
 
 
@@ -255,7 +261,7 @@ def test_signatures_beside_a_file_go_with_it(run: Run, client: SyncClient, tmp_p
         run(f"keys add {name} {name}.pub", group="access")
         run("apply w")
     assert sorted(client.get_workflow("order").signers) == ["ann", "bob"]
-    assert "what is signed" in run("apply w --on code=1", 1)
+    assert run("apply w --on code=1", 1) == transcribed()
     write(order=flow(2, workflow_id="order"))
     assert "w/order.json.bob.sig" in run("apply w", 4)
 
@@ -280,6 +286,7 @@ def test_what_waits_for_an_agreement_holds_back_its_callers_only(
 
     write(order=flow(2))
     run("register w/order.json")
-    assert "those of their files: order" in run("plan w")
+    assert run("plan w") == transcribed("order")
     monkeypatch.setenv("THAIYYAL_API_TOKEN", token)
-    assert "checkout@1 is live" in run("apply w", 7)  # an unchanged one holds back nobody
+    checkout = json.loads(run("apply w --json", 7))["workflows"][0]
+    assert (checkout["id"], checkout["result"]) == ("checkout", "live")  # an unchanged one holds back nobody

@@ -14,6 +14,7 @@ import pytest
 from tests.described_packages import one_step
 from tests.features.trials.conftest import Bench
 from tests.node_process import node, run_cli
+from tests.transcripts import transcribed
 from tests.wheels import make_wheel
 from thaiyyal import ApiError
 
@@ -80,7 +81,8 @@ def test_step_types_and_the_schema_tell_of_the_version_that_is_asked_for(bench: 
 def test_a_trial_has_the_version_the_effect_and_the_code_of_a_start(bench: Bench) -> None:
     flow = one_step("acme.query", sql="'{{1,2},{3,4}}' {{a}}") | {"packages": {"acme": "1"}}
     assert bench.trial(flow, "a")["results"] == {"a": {"sql": "'{{1,2},{3,4}}' {{a}}", "version": "1"}}
-    assert "runs acme.write, which may write" in str(bench.trial(one_step("acme.write"), "a"))
+    [problem] = bench.trial(one_step("acme.write"), "a")["problems"]
+    assert problem["message"] == transcribed("acme.write")
 
 
 def test_a_repeatable_write_outlives_its_host(bench: Bench) -> None:
@@ -99,9 +101,9 @@ def test_what_a_step_makes_of_a_marked_value_is_marked(bench: Bench) -> None:
 def test_commands_without_a_node_say_that_one_is_needed(bench: Bench, tmp_path: Path) -> None:
     file = tmp_path / "flow.json"
     file.write_text(json.dumps(one_step("acme.query", limit="many")))
-    assert "With --cluster a node checks it" in said(bench, "validate", file, status=1)
-    assert "must be a whole number" in said(bench, "validate", "--cluster", file, status=1)
-    assert "leave out --local" in run_cli("run", "--local", str(file)).stderr
+    assert said(bench, "validate", file, status=1) == transcribed("--cluster")
+    assert said(bench, "validate", "--cluster", file, status=1) == transcribed("limit")
+    assert run_cli("run", "--local", str(file)).stderr == transcribed("--local")
 
 
 def test_a_folder_is_unchanged_until_a_newer_package_comes(bench: Bench, tmp_path: Path) -> None:
@@ -113,14 +115,14 @@ def test_a_folder_is_unchanged_until_a_newer_package_comes(bench: Bench, tmp_pat
     said(bench, "workflows", "apply", folder)
     said(bench, "workflows", "plan", folder, "--check")
     said(bench, "workflows", "diff", "open", folder / "open.json", "--check")
-    assert "0 written" in said(bench, "workflows", "export", folder)
+    assert said(bench, "workflows", "export", folder) == transcribed(0)
     add(bench, tmp_path, "shop", "2")
     plan = said(bench, "workflows", "plan", folder)
-    assert ("packages.shop" in plan, "1 unchanged" in plan) == (True, True)
+    assert plan == transcribed("packages.shop", 1)
     bench.node.stop()
     bench.node.start()
     assert '"version": "1"' in said(bench, "run", "--id", "open")
-    assert "packages: shop==2" in said(bench, "workflows", "register", folder / "open.json")
+    assert "shop==2" in said(bench, "workflows", "register", folder / "open.json")
     assert '"version": "2"' in said(bench, "run", "--id", "open")
 
 
@@ -146,14 +148,15 @@ def test_children_and_forks_keep_their_version_and_history_outlives_its_removal(
         [fork] = json.loads(run_cli("fork", first, "a", "--inputs", "{}", "--json", node=bench.node).stdout)
         assert client.wait(fork["id"], timeout_s=30).final_output == "1"
         removal = ("packages", "remove", "desk==1", "--drop-versions")
-        assert "which workflow parent@1 starts by its number" in said(bench, *removal, status=4)
+        assert said(bench, *removal, status=4) == transcribed("parent@1")
         client.delete_workflow("parent")
         said(bench, *removal)
         assert client.run(workflow_id="desk").final_output == "2"
         assert "packages add desk==1" in said(bench, "fork", first, "a", status=4)
         marks = {"inputs": {"mail": {"class": "personal"}}, "subject": "inputs.mail"}
         client.register_workflow(flow | marks, workflow_id="desk")
-    assert "4 executions sealed" in said(bench, "data", "reseal", "desk")
+    resealed = run_cli("data", "reseal", "desk", node=bench.node)
+    assert (resealed.returncode, resealed.stdout.splitlines()[0]) == (0, transcribed(4))
     asked = Request(f"{bench.node.address}/v1/executions/{first}", headers={"X-Thaiyyal-Masks": "all"})
     with urlopen(asked) as answer:
         results = json.load(answer)["node_results"]

@@ -8,6 +8,7 @@ import pytest
 
 from tests.marked import Refused
 from tests.process.marked_places.asking import erase, files_with
+from tests.transcripts import transcribed
 
 ANN = "plugh-kv@example.org"
 
@@ -28,16 +29,16 @@ def test_a_value_is_masked_and_in_no_file(cluster, admin, support):
 def test_neither_class_nor_subject_is_lost_unawares(support):
     put(support, "b", 1, subject=17)
     for value, more, why in [
-        (2, {}, "409.*has the class personal"),
-        (2, {"classes": "health"}, "409.*is about somebody"),
-        ("[personal]", {"subject": 17}, "is the mask"),
-        (2, {"classes": "helth", "subject": 17}, "class_unknown"),
-        (2, {"classes": "none", "subject": 17}, "with no subject"),
-        (2, {"subject": " "}, "subject is empty"),
+        (2, {}, transcribed(409, "personal")),
+        (2, {"classes": "health"}, transcribed(409)),
+        ("[personal]", {"subject": 17}, transcribed()),
+        (2, {"classes": "helth", "subject": 17}, transcribed("class_unknown")),
+        (2, {"classes": "none", "subject": 17}, transcribed()),
+        (2, {"subject": " "}, transcribed()),
     ]:
-        with pytest.raises(Refused, match=why):
+        with pytest.raises(Refused, check=why):
             put(support, "b", value, **more)
-    with pytest.raises(Refused, match="is in the key"):
+    with pytest.raises(Refused, check=transcribed()):
         put(support, "of-Bob@example.org", 1, subject="bob@example.org")
     assert put(support, "b", 2, "health", subject=[])["class"] == ["health"]
     put(support, "b", 3, "none")
@@ -55,9 +56,9 @@ def test_a_value_that_is_replaced_all_the_time_is_never_without_its_key(admin):
 def test_a_held_value_stays_and_an_erased_one_is_its_mask(admin):
     put(admin, "d", 1, subject="eve@example.org")
     admin.send("PUT", "/v1/data/holds/case", {"subject": "eve@example.org", "why": "court"})
-    with pytest.raises(Refused, match="is held"):
+    with pytest.raises(Refused, check=transcribed()):
         put(admin, "d", 2, "none")
-    with pytest.raises(Refused, match="is held"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.send("DELETE", "/v1/kv/d")
     admin.send("DELETE", "/v1/data/holds/case")
     erase(admin, "eve@example.org")

@@ -3,6 +3,7 @@ none."""
 
 from __future__ import annotations
 
+import json
 import re
 from datetime import UTC, datetime
 from functools import cached_property
@@ -12,6 +13,7 @@ import pytest
 from node.features.api import routes
 from tests.marked import flow, step
 from tests.process.marked_places.asking import MARKS, answer_to, files_with, reads_in
+from tests.transcripts import transcribed
 
 ANN = "plugh-routes@example.org"
 EMAIL = "{{ inputs.email }}"
@@ -293,10 +295,8 @@ def test_an_approver_who_is_computed_of_a_marked_value_is_masked_also_in_refusal
 
 def test_a_mask_is_neither_downloaded_as_a_file_nor_taken_as_a_value(admin, support, scenes):
     assert asked(support, "getPayload", scenes[admin].big | {"query": "?format=text"}).status == 403
-    assert (
-        "is the mask"
-        in asked(support, "redriveDeadLetter", scenes[admin].dead | {"body": {"input": "[personal]"}}).text
-    )
+    refused = asked(support, "redriveDeadLetter", scenes[admin].dead | {"body": {"input": "[personal]"}})
+    assert json.loads(refused.text)["detail"] == transcribed()
 
 
 def test_a_payload_with_marked_parts_has_a_mask_for_each(admin, support):

@@ -9,6 +9,7 @@ import pytest
 
 from tests.marked import Person, Refused, flow, step
 from tests.process.marked_places.asking import MARKS, answer_to, erase, files_with, reads_in
+from tests.transcripts import transcribed
 
 ANN = "plugh-strangers@example.org"
 EMAIL = "{{ inputs.email }}"
@@ -59,7 +60,7 @@ def test_a_hook_of_a_marked_workflow_keeps_nothing_beside_the_run_and_answers_wi
     assert answer_to(sender, hook, {"email": ANN}).text == "[personal]"
     assert answer_to(sender, hook, {ANN: 1}).status == 422
     [refused, _] = admin.get("/v1/schedules/echo/log")["items"]
-    with pytest.raises(Refused, match="not kept, since its workflow is marked"):
+    with pytest.raises(Refused, check=transcribed()):
         admin.post("/v1/schedules/echo/run", delivery=refused["delivery"])
     assert files_with(cluster, "plugh-strangers") == []
 
@@ -70,7 +71,7 @@ def test_who_is_told_of_a_failed_run_gets_the_mask_of_its_error(admin):
     answer_to(Person(admin.node), hook_for(admin, "fails", fails, tell="told"), {"email": ANN})
     [told] = admin.soon("/v1/executions?workflow=told", "executions")
     assert admin.ended(told)["final_output"] == "[personal]"
-    with pytest.raises(Refused, match="cannot be told"):
+    with pytest.raises(Refused, check=transcribed()):
         hook_for(admin, "fails", fails, tell="fails")
 
 

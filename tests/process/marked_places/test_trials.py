@@ -8,6 +8,7 @@ from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL
 from node.sampling.trying import SAMPLE_TAG
 from tests.marked import Refused, flow, step
 from tests.process.marked_places.asking import MARKS, answer_to, erase, files_with, reads_in
+from tests.transcripts import transcribed
 from workflow.trials.given import PREFIX
 from workflow.trials.sampled import SAMPLE
 
@@ -49,7 +50,7 @@ def test_trials_are_masked_and_erased_with_the_person(cluster, admin, support):
 
 def test_no_trial_runs_on_masks(support):
     run = support.run(MARKED, {"email": "eve@example.org"})["id"]
-    with pytest.raises(Refused, match=r"403.*only the mask, \[personal\]"):
+    with pytest.raises(Refused, check=transcribed(403, "[personal]")):
         tried(support, MARKED, execution=run)
     with pytest.raises(Refused, match="class_unknown"):
         tried(support, PLAIN | {"inputs": {"email": {"class": "persnal"}}}, inputs={"email": "e"})
