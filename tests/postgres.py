@@ -10,13 +10,12 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
 
-from tests.waiting import wait_for_process
+from tests.waiting import eventually, wait_for_process
 
 _FOUND = shutil.which("postgres") or max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
 POSTGRES = Path(_FOUND).resolve() if _FOUND else None
@@ -69,8 +68,7 @@ class Postgres:
         ]
         for child in children:
             os.kill(int(child.name), signal.SIGKILL)
-        while any(_state(child)[0] != "Z" for child in children):
-            time.sleep(0.005)
+        eventually(lambda: all(_state(child)[0] == "Z" for child in children), every_s=0.005)
         self._process.kill()
         self._process.wait()
 

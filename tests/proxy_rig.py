@@ -15,7 +15,6 @@ import signal
 import socket
 import ssl
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -27,6 +26,7 @@ from tests.waiting import wait_for_process
 NGINX: Final = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin:/usr/local/sbin")
 PASS_ALL: Final = "location / { proxy_pass http://nodes; }"
 START_TIMEOUT_S: Final = 20.0
+START_ATTEMPTS: Final = 5
 
 _CONFIG: Final = """
 {user}
@@ -66,17 +66,23 @@ class Nginx:
 
     def start(self) -> None:
         """Listen on a free port; until `lead_to` it answers 503."""
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while True:
+        for attempts_left in reversed(range(START_ATTEMPTS)):
             self.port = _free_port()
             self._write(f"server {{ listen 127.0.0.1:{self.port}; return 503; }}")
             self._process = subprocess.Popen([str(NGINX), "-c", str(self._directory / "nginx.conf")])
-            while self._process.poll() is None:  # it ends by itself when another process has taken the port
-                with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
-                    return
-                assert time.monotonic() < deadline, self.errors()
-                time.sleep(0.01)
-            assert time.monotonic() < deadline, self.errors()
+            try:
+                wait_for_process(
+                    self._process,
+                    lambda: socket.create_connection(("127.0.0.1", self.port)),
+                    log=self.errors,
+                    every_s=0.01,
+                    timeout_s=START_TIMEOUT_S,
+                ).close()
+                return
+            except AssertionError:
+                # nginx exits if another process has taken the port. In that case, try another one.
+                if self._process.poll() is None or not attempts_left:
+                    raise
 
     def lead_to(self, nodes: Sequence[str], *, server: str = PASS_ALL) -> None:
         """Pass requests on to these nodes (`host:port`), one after the other, by the lines `server`."""

@@ -17,6 +17,7 @@ from tests.conformance.cases import ROOT, Case
 from tests.conformance.compare import Outcome
 from tests.conformance.exceptions import check
 from tests.conformance.server import RouteServer
+from tests.waiting import until
 
 _NODE_SETTINGS = frozenset({"allow_http", "allow_localhost"})
 """Settings that a node given by its URL was started with; a case that needs others cannot run through it."""
@@ -141,11 +142,12 @@ def _refusal(case: Case, answer: dict[str, Any]) -> str:
 async def wait_until_ready(url: str, seconds: float) -> None:
     """Wait for the node's readiness. Raises TimeoutError."""
     async with asyncio.timeout(seconds), login.session() as session:
-        while True:
+
+        async def is_ready() -> bool:
             try:
                 async with session.get(f"{url.rstrip('/')}/readyz") as response:
-                    if response.status == 200:
-                        return
+                    return response.status == 200
             except aiohttp.ClientError:
-                pass  # not listening yet
-            await asyncio.sleep(0.1)
+                return False  # The node is not listening yet.
+
+        await until(is_ready, every_s=0.1)

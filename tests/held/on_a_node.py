@@ -61,7 +61,7 @@ def four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
 
     greedy = _ended(node, _start(node, 100, mib=400, until=str(folder / "never")))
     assert (greedy["status"], greedy["error"]["code"]) == ("failed", "out_of_memory"), greedy
-    assert "more than the 100 MiB" in greedy["error"]["message"], greedy
+    assert "100 MiB" in greedy["error"]["message"], greedy
 
     for name in ids:
         (folder / f"go-{name}").touch()

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.postgres import Postgres, lasting_port, postgres
+from tests.waiting import eventually, wait_for_process
 
 VERSION = "1.123.5"
 FOLDER = Path(__file__).parents[2] / "build" / "tools" / "n8n"
@@ -92,10 +92,12 @@ class N8n:
 
     def ended(self, execution_id: str) -> dict[str, Any]:
         """`nodes`: the items at each output of each node, of all its runs. `failed`: at which node, and `why`."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while (found := self.rest("GET", f"/executions/{execution_id}"))["status"] in ("new", "running"):
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+
+        def finished() -> Any:
+            found = self.rest("GET", f"/executions/{execution_id}")
+            return found["status"] not in ("new", "running") and found
+
+        found = eventually(finished, every_s=0.1, timeout_s=TIMEOUT_S)
         flat = json.loads(found["data"])
         result = _unflattened(flat, flat[0])["resultData"]
         nodes: dict[str, list[list[Any]]] = {}
@@ -157,14 +159,15 @@ def n8n() -> Iterator[tuple[N8n, Postgres]]:
             start_new_session=True,
         )
         try:
-            engine, deadline = N8n(port), time.monotonic() + TIMEOUT_S
-            while not _has_set_up(engine):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    log.seek(0)
-                    raise AssertionError(
-                        f"n8n does not start:\n{log.read().decode(errors='replace')[-4000:]}"
-                    )
-                time.sleep(0.5)
+            engine = N8n(port)
+
+            def log_tail() -> str:
+                log.seek(0)
+                return log.read().decode(errors="replace")[-4000:]
+
+            wait_for_process(
+                process, lambda: _has_set_up(engine), log=log_tail, every_s=0.5, timeout_s=TIMEOUT_S
+            )
             yield engine, database
         finally:
             with suppress(ProcessLookupError):

@@ -178,9 +178,8 @@ def test_a_stub_has_its_original_fails_at_once_and_is_reported_so() -> None:
     assert result.error is not None
     assert (result.error.code, result.waited_s) == ("not_carried_over", 0)
     assert "    #     # ask the shop\n" in made.files["nightly_tasks/nightly_tasks_steps.py"]
-    assert all(
-        each.verdict == "not_carried_over" and "fails until" in each.how for each in tasks_of(made, "nightly")
-    )
+    for each in tasks_of(made, "nightly"):
+        assert (each.verdict, each.how) == ("not_carried_over", transcribed())
     assert [(each.kind, each.name) for each in made.to_make] == [("package", "nightly_tasks")]
 
 

@@ -223,7 +223,7 @@ def test_services_become_steps_of_our_packages_with_a_connection_to_make(given, 
 @pytest.mark.parametrize(
     ("parsed", "text"),
     [
-        (graph([node("A", "noOp"), node("A", "noOp")]), "two nodes"),
+        (graph([node("A", "noOp"), node("A", "noOp")]), "A"),
         (graph([{"name": "A", "typeVersion": 1}]), "`type`"),
         (graph([node(str(n), "noOp") for n in range(2001)]), "2,000"),
         (
@@ -233,7 +233,7 @@ def test_services_become_steps_of_our_packages_with_a_connection_to_make(given, 
     ],
 )
 def test_a_file_of_another_shape_is_refused_with_the_reason(parsed, text):
-    with pytest.raises(NotImportable, match=text):
+    with pytest.raises(NotImportable, check=transcribed(text)):
         imported(parsed)
 
 

@@ -8,13 +8,16 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import Transcribed
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal.testing import opened
 
 
 @contextmanager
-def failing(code: str, match: str | None = None) -> Iterator[pytest.ExceptionInfo[StepFailed]]:
-    with pytest.raises(StepFailed, match=match) as caught:
+def failing(
+    code: str, match: str | None = None, *, check: Transcribed | None = None
+) -> Iterator[pytest.ExceptionInfo[StepFailed]]:
+    with pytest.raises(StepFailed, match=match, check=check) as caught:
         yield caught
     assert caught.value.code == code, caught.value.message
 

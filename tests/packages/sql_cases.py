@@ -15,6 +15,7 @@ import pytest
 
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.losing import losing
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
@@ -103,21 +104,19 @@ class AnyDatabase:
     async def test_wrong_fields_say_what_to_do(self, db):
         every = "select * from items"
         for running, said in (
-            (db.query("select '%(a)s'", {"a": 1}), "between quotes"),
-            (db.query("select %(a)s", {"b": 1}), "a is not in parameters; there is b"),
-            (db.query("-- nothing"), "no statement"),
-            (db.query(every, limit=5), "order_by"),
-            (db.query(every, order_by=["id"], limit=10_001), "from 1 to 10,000"),
-            (db.query(every, order_by=["id"], after="7"), "not the `next`"),
-            (db.execute("delete from items; commit"), "leave out COMMIT"),
-            (db.execute(INSERT, rows=[{"name": "a"}, {"nme": "b"}]), "name is not in rows[1]"),
-            (db.execute(INSERT, {"name": "a"}, rows=[{"name": "b"}]), "in parameters and in rows"),
-            (db.execute("delete from items", rows=[{"id": 1}]), "no statement uses rows"),
+            (db.query("select '%(a)s'", {"a": 1}), transcribed()),
+            (db.query("select %(a)s", {"b": 1}), transcribed("parameters")),
+            (db.query("-- nothing"), transcribed()),
+            (db.query(every, limit=5), transcribed("order_by")),
+            (db.query(every, order_by=["id"], limit=10_001), transcribed("10,000")),
+            (db.query(every, order_by=["id"], after="7"), transcribed("`next`")),
+            (db.execute("delete from items; commit"), transcribed("COMMIT")),
+            (db.execute(INSERT, rows=[{"name": "a"}, {"nme": "b"}]), transcribed("name", "rows[1]")),
+            (db.execute(INSERT, {"name": "a"}, rows=[{"name": "b"}]), transcribed("parameters", "rows")),
+            (db.execute("delete from items", rows=[{"id": 1}]), transcribed("rows")),
         ):
             error = await failure(running)
-            assert (error.code, error.retryable, said in error.message) == ("invalid_data", False, True), (
-                error
-            )
+            assert (error.code, error.retryable, error.message) == ("invalid_data", False, said)
         assert (await failure(db.query("select * from nothing_here"))).code == "not_found"
         assert (await failure(db.query(every, order_by=["idd"]))).code == "sql_failed"
 
@@ -144,10 +143,9 @@ class AnyDatabase:
 
     async def test_pages_by_columns_that_would_lose_rows_are_refused(self, db):
         await db.execute("insert into items (name, n) values ('a', 1), ('b', 1), (null, 1)")
-        for column, said in (("n", "the same n"), ("name", "null in name")):
-            assert (
-                said in (await failure(db.query("select * from items", order_by=[column], limit=1))).message
-            )
+        for column in ("n", "name"):
+            error = await failure(db.query("select * from items", order_by=[column], limit=1))
+            assert error.message == transcribed(column)
 
     async def test_statements_and_rows_are_one_transaction(self, db):
         sql = f"{INSERT} returning id; update items set n = %(n)s; select sum(n) as total from items"
@@ -225,11 +223,11 @@ class AnyDatabase:
                 assert await names(rows, 1) == [name]
 
     async def test_a_wrong_trigger_says_what_is_wrong(self, db):
-        assert "no table itms" in await db.refused_rows(table="itms")
-        assert "it has id, name, n" in await db.refused_rows(column="nr")
-        assert "cannot begin at 'soon'" in await db.refused_rows(begin="soon")
-        assert "one condition" in await db.refused_rows(where="true); select (1")
-        assert "where the trigger is to begin" in await db.refused_rows(position='["other",["id"],">",[1]]')
+        assert await db.refused_rows(table="itms") == transcribed("itms")
+        assert await db.refused_rows(column="nr") == transcribed("id, name, n")
+        assert await db.refused_rows(begin="soon") == transcribed("soon")
+        assert await db.refused_rows(where="true); select (1") == transcribed()
+        assert await db.refused_rows(position='["other",["id"],">",[1]]') == transcribed()
         assert await db.refused_rows(column="name")
 
 

@@ -14,6 +14,7 @@ from tests.packages.folders import wheels_of
 from tests.packages.servers import kafka, mqtt, rabbitmq
 from tests.packages.test_kills import Source, queue, schedule, table, topic, wait_for
 from tests.postgres import POSTGRES
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.walls import needs_walls
 
@@ -68,12 +69,13 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
         wait_for(client, name, 2)
         put_rules(served, rule.replace("principal", f'principal in Workflow::"to-{name}"'))
 
-        def is_refused():
+        def refusal():
             trigger = client.schedules.get(name).trigger
-            assert "no rule permits it" in str(trigger.last_error), str(trigger)
-            return True
+            assert trigger.last_error["code"] == "address_refused", str(trigger)
+            assert f"{name}/{source.trigger}" in trigger.last_error["message"], str(trigger)
+            return trigger.last_error["message"]
 
-        eventually(is_refused, what="the refusal of the trigger")
+        assert eventually(refusal, what="the refusal of the trigger") == transcribed(place)
         client.schedules.pause(name)
 
 

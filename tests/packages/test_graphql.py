@@ -8,6 +8,7 @@ from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.graphql import POSTGRAPHILE, postgraphile
 from tests.packages.servers.scripted import scripted
 from tests.postgres import POSTGRES
+from tests.transcripts import transcribed
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_graphql import GraphQL, mutate, query
 
@@ -60,23 +61,23 @@ async def test_errors_beside_data_fail_the_step_unless_it_takes_them(api):
 @pytest.mark.parametrize(
     ("document", "variables", "said"),
     [
-        (CREATE, {"name": "a"}, "exactly one query"),
-        ("{ a } " + CREATE, {}, "exactly one"),
-        ("{ a", {}, "1:4"),
-        (FIND, {"nme": "a"}, "it has: name"),
-        (FIND, {}, "needs .name"),
-        (FIND, {"name": b"a"}, "a file"),
+        (CREATE, {"name": "a"}, transcribed()),
+        ("{ a } " + CREATE, {}, transcribed()),
+        ("{ a", {}, transcribed("1:4")),
+        (FIND, {"nme": "a"}, transcribed("name")),
+        (FIND, {}, transcribed("$name")),
+        (FIND, {"name": b"a"}, transcribed()),
     ],
 )
 async def test_a_wrong_query_is_not_sent(api, document, variables, said):
-    with failing("invalid_data", said):
+    with failing("invalid_data", check=said):
         await run_step(query, query=document, variables=variables, connection=api)
 
 
 async def test_too_large_an_answer_is_refused_and_the_connection_goes_on(api):
     with failing("result_too_large"):
         await run_step(query, query="{ letters(count: 9000000) }", connection=api)
-    assert await api.test() == "GraphQL at 127.0.0.1, no TLS"
+    assert await api.test() == transcribed("127.0.0.1")
 
 
 async def test_what_is_wrong_is_said_at_its_field(fields):
@@ -101,7 +102,7 @@ async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
         with failing("rate_limited"):
             await run_step(query, query="{ a }", connection=api)
         server.body = {"data": None, "errors": [{"path": ["b"], "extensions": {"code": "UNAUTHENTICATED"}}]}
-        with failing("refused", "may have run"):
+        with failing("refused", check=transcribed()):
             await run_step(mutate, mutation="mutation { a b }", connection=api)
         server.status = None
         with failing("unavailable"):

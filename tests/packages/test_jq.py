@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.transcripts import transcribed
 from thaiyyal import StepFailed
 from thaiyyal.testing import run_step
 from thaiyyal_jq import run
@@ -46,18 +47,18 @@ async def test_whole_numbers_stay_whole():
 @pytest.mark.parametrize(
     ("program", "code", "text"),
     [
-        (".a |\n nosuch", "invalid_data", "line 2, column 2: nosuch/0 is not defined"),
-        (".a |", "invalid_data", "ends too early"),
-        ("1) as $x | 2, (3", "invalid_data", "bracket"),
-        ('1 + "a"', "expression", "cannot be added"),
-        ('"stop" | halt_error', "expression", "stop"),
-        ("1e1000", "expression", "too big"),
-        ('repeat("x" * 100000)', "result_too_large", "8 MiB"),
+        (".a |\n nosuch", "invalid_data", transcribed("line 2, column 2", "nosuch/0")),
+        (".a |", "invalid_data", transcribed()),
+        ("1) as $x | 2, (3", "invalid_data", transcribed()),
+        ('1 + "a"', "expression", transcribed("cannot be added")),
+        ('"stop" | halt_error', "expression", transcribed("stop")),
+        ("1e1000", "expression", transcribed()),
+        ('repeat("x" * 100000)', "result_too_large", transcribed("8 MiB")),
     ],
 )
 async def test_a_failure_says_what_is_wrong(program, code, text):
     failed = await failure(program)
-    assert (failed.code, text in failed.message) == (code, True), failed.message
+    assert (failed.code, failed.message) == (code, text)
 
 
 async def test_a_program_sees_no_environment_and_no_files(tmp_path):
@@ -66,7 +67,7 @@ async def test_a_program_sees_no_environment_and_no_files(tmp_path):
     (tmp_path / "kept.jq").write_text("def f: 1;")
     where = f'{{search: "{tmp_path}"}}'
     for program in (f'import "kept" as $k {where}; $k', f'include "kept" {where}; f', '"kept" | modulemeta'):
-        assert "no modules" in (await failure(program)).message
+        assert (await failure(program)).message == transcribed()
 
 
 async def test_a_program_without_an_end_is_ended_and_the_others_go_on():
@@ -79,5 +80,5 @@ async def test_a_program_without_an_end_is_ended_and_the_others_go_on():
 
 
 async def test_wrong_fields_are_refused():
-    assert "no name" in (await failure(".", variables={"a | env": 1})).message
+    assert (await failure(".", variables={"a | env": 1})).message == transcribed("a | env")
     assert "time_limit" in (await failure(".", time_limit=301)).message

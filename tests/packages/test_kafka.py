@@ -15,10 +15,13 @@ from confluent_kafka import admin as administration
 
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.kafka import MISSING, KafkaServer
+from tests.transcripts import transcribed
+from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_kafka import Kafka, clients, messages, publish
 from thaiyyal_kafka.reading import partitions
+from thaiyyal_kit.tls import SAID
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 
@@ -121,15 +124,13 @@ async def test_a_user_logs_in_by_scram_without_verifying(server, admin):
         "host": "127.0.0.1",
     }
     async with opened(Kafka(**server.secured() | change)) as bus:
-        assert "TLS not verified" in await bus.test()
+        assert SAID["unverified"] in await bus.test()
 
 
 async def test_a_broker_that_kafka_names_is_not_dialled_unless_it_is_allowed(server):
     fields, allowed = server.plain() | {"port": server.alias_port}, [f"127.0.0.1:{server.alias_port}"]
     with socket.create_server(("127.0.0.1", server.named_port)) as named:
-        with pytest.raises(
-            ConnectionFailed, match=f"names brokers at 127.0.0.1:{server.named_port}"
-        ) as raised:
+        with pytest.raises(ConnectionFailed, match=f"127.0.0.1:{server.named_port}") as raised:
             async with opened(Kafka(**fields), allowed=allowed):
                 pass
         assert raised.value.code == "address_refused"
@@ -176,7 +177,7 @@ async def test_it_begins_where_it_is_told_and_goes_on_behind_a_position(server, 
         server.send(topic, [b"%d" % number], timestamp=1_700_000_000_000 + number * 1000)
     begins = ["earliest", "2023-11-14T23:13:21+01:00", "latest", "2999-01-01T00:00Z"]
     assert [(await beginning(bus, topic, each))[:2] for each in begins] == ["0@", "1@", "3@", "3@"]
-    with pytest.raises(StepFailed, match="a time such as"):
+    with pytest.raises(StepFailed, check=transcribed()):
         await beginning(bus, topic, "yesterday")
     async with read(bus, topic, position="1") as source:
         assert await values(source, 1) == [1]
@@ -199,15 +200,14 @@ async def test_only_committed_transactions_are_read_also_one_that_was_open_at_th
     for position in positions:
         async with read(bus, topic, position=position) as source, asyncio.timeout(30):
             assert await values(source, 1) == ["committed"]
-            while source.behind or not source.position.startswith("4@"):
-                await asyncio.sleep(0.01)
+            await until(lambda: not source.behind and source.position.startswith("4@"))
 
 
 async def test_a_position_that_kafka_has_not_is_said_and_skipped_only_on_request(server, admin, bus, topic):
     server.send(topic, [b"0", b"1", b"2", b"3"])
     done(admin.delete_records([TopicPartition(topic, 0, 3)]))
-    for position, text in (("1", "offsets 1 to 2"), ("9", "ends at offset 4"), ("3@a.b", "another Kafka")):
-        with pytest.raises(StepFailed, match=text):
+    for position, text in (("1", transcribed(1, 2)), ("9", transcribed(4)), ("3@a.b", transcribed())):
+        with pytest.raises(StepFailed, check=text):
             async with read(bus, topic, position=position) as source:
                 await source.take()
     async with read(bus, topic, position="1", skip_lost=True) as source:
@@ -261,7 +261,7 @@ async def test_a_message_that_is_not_confirmed_has_an_unknown_outcome(server, bu
 async def test_a_second_broker_has_to_be_allowed_and_its_death_fails_no_reading():
     with KafkaServer() as first, KafkaServer(first) as second:
         first.create("both", partitions=2, replicas=2)
-        with pytest.raises(ConnectionFailed, match=f"names brokers at 127.0.0.1:{second.port}:"):
+        with pytest.raises(ConnectionFailed, match=f"127.0.0.1:{second.port}:"):
             async with opened(Kafka(**first.plain()), allowed=[f"127.0.0.1:{first.port}"]):
                 pass
         async with AsyncExitStack() as stack:

@@ -5,6 +5,7 @@ import pytest
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.llm import GGUF, LLAMA, llama
 from tests.packages.servers.scripted import scripted
+from tests.transcripts import transcribed
 from thaiyyal.testing import opened, run_step
 from thaiyyal_llm import Llm, chat, embed, extract
 
@@ -86,7 +87,7 @@ async def test_nothing_of_the_environment_is_used_and_no_redirect_followed(monke
         async with opened(Llm(url=f"{server.url}/v1?api-version=1", model="m")) as llm:
             await run_step(chat, prompt="a", images=[b"GIF89a"], connection=llm)
             server.status, server.headers = 307, {"location": other.url}
-            with failing("connection_failed", "redirects"):
+            with failing("connection_failed", check=transcribed()):
                 await run_step(chat, prompt="a", connection=llm)
     first, _ = server.requests
     assert first.raw_path == "/v1/chat/completions?api-version=1"
@@ -108,7 +109,7 @@ async def test_a_service_that_ignores_the_schema_is_found_out():
         assert (await run_step(extract, prompt="a", schema=SHAPE, connection=llm))["value"] == {
             "kind": "bill"
         }
-        with failing("invalid_data", "not within it"):
+        with failing("invalid_data", check=transcribed()):
             await run_step(extract, prompt="a", schema={"$ref": f"{server.url}/schema"}, connection=llm)
     assert {each.path for each in server.requests} == {"/chat/completions"}
 

@@ -8,6 +8,7 @@ from base64 import b64encode
 import pytest
 
 from tests.packages.servers.mail import CORPUS
+from tests.transcripts import transcribed
 from thaiyyal.contract.plain import pack, unpack
 from thaiyyal_mail.parsing import parse
 
@@ -115,7 +116,7 @@ def test_a_mail_beyond_the_bounds_keeps_its_headers_and_says_so():
     ):
         mail = parse(b"Subject: a\n" + body)
         assert mail["subject"] == "a"
-        assert "more than" in mail["problems"][0]
+        assert mail["problems"][0] == transcribed()
 
 
 @pytest.mark.parametrize("name", ["ada@a.test", "boss@b.test", "Shop [DE]", "Ada :)", "Müller, Jörg"])

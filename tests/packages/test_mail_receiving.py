@@ -9,6 +9,7 @@ from imapclient import IMAPClient
 
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.mail import CORPUS, DOVECOT, PASSWORD, USER, dovecot
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
@@ -133,7 +134,7 @@ async def test_a_huge_mail_and_one_that_the_server_cannot_read_hold_up_no_other(
     deliver("sound")
     async with mails() as found:
         unreadable, huge, sound = (each.value for each in await found.take(3))
-    assert "does not give it out" in unreadable["problems"][0]
+    assert unreadable["problems"][0].partition(" (")[0] == transcribed()  # The rest comes from the server.
     assert (huge["subject"], huge["text"], sound["text"], sound["problems"]) == ("huge", "", "text", [])
     assert "mail.read" in huge["problems"][0]
     assert (await run_step(read, mail=huge["id"], connection=imap))["text"] == body
@@ -166,9 +167,9 @@ async def test_what_is_wrong_is_said_at_its_field(server, mails):
     for name, value in (("password", "wrong"), ("ca", None), ("port", server.plain_port)):
         assert (await refusal_of(Imap(**server.fields | {name: value}))).field == name
     async with opened(Imap(**server.fields | {"port": server.plain_port}, starttls=True)) as imap:
-        assert await imap.test() == "IMAP at 127.0.0.1, 0 in INBOX, TLS verified"
+        assert await imap.test() == transcribed("127.0.0.1", "INBOX")
     async with mails(folder="Inbx") as found:
-        with failing("not_found", "there are: .*INBOX"):
+        with failing("not_found", "INBOX"):
             await found.take()
     for wrong in ({"position": "7"}, {"ctx": TriggerContext(begin="yesterday")}, {"every_s": 0}):
         async with mails(**wrong) as found:
@@ -177,5 +178,5 @@ async def test_what_is_wrong_is_said_at_its_field(server, mails):
 
 
 async def test_a_repeated_mark_of_a_mail_that_is_gone_says_nothing_of_the_attempt_before(imap):
-    with failing("connection_failed", "not there any more"):
+    with failing("connection_failed", check=transcribed()):
         await run_step(mark, mail="INBOX:1:1", seen=True, connection=imap, ctx=Context(attempt=2))

@@ -8,6 +8,7 @@ import pytest
 
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.mail import MAILPIT, mailpit
+from tests.transcripts import transcribed
 from thaiyyal import File
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_mail import Smtp, send
@@ -119,7 +120,7 @@ async def test_what_is_wrong_is_said_at_its_field(server):
 async def test_tls_can_begin_at_once():
     with mailpit("--smtp-require-tls") as server:
         async with opened(Smtp(**server.fields, starttls=False)) as smtp:
-            assert await smtp.test() == "SMTP at 127.0.0.1, signed in, TLS verified"
+            assert await smtp.test() == transcribed("127.0.0.1")
 
 
 @pytest.mark.parametrize(
@@ -156,6 +157,6 @@ async def test_a_parameter_stays_text_in_html(server, sending):
     given = {"name": '<a href="x">%(n)s', "n": 0, "note": None}
     sent = await sending(html="<p>%(name)s %(n)s%(note)s 5%</p>", parameters=given)
     assert server.get(path_of(sent))["HTML"] == "<p>&lt;a href=&quot;x&quot;&gt;%(n)s 0 5%</p>"
-    for html, said in (("%(b)s", "b is not in"), (None, "for html"), ("%(a)s" * 10_000, "24 MiB")):
-        with failing("invalid_data", said):
+    for html, named in (("%(b)s", "b"), (None, "html"), ("%(a)s" * 10_000, "24 MiB")):
+        with failing("invalid_data", check=transcribed(named)):
             await sending(html=html, parameters={"a": "x" * 1_000_000})

@@ -24,6 +24,7 @@ from tests.packages.servers.redis import Valkey
 from tests.packages.servers.scripted import scripted
 from tests.packages.servers.ssh import openssh
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, s3_store, signed
+from tests.transcripts import transcribed
 from tests.waiting import eventually, until
 from thaiyyal import ExecutionFailed, File
 from thaiyyal_kit.files import file_bytes_max
@@ -187,7 +188,7 @@ async def test_a_write_to_s3_stays_unknown_when_its_repetition_is_turned_away(us
         running = asyncio.create_task(asyncio.to_thread(user.run, keep, order=7, invoice=INVOICE))
         await until(lambda: INVOICE in store.bodies)
         store.status, store.body = 403, ""
-        with pytest.raises(ExecutionFailed, match="was not repeated") as caught:
+        with pytest.raises(ExecutionFailed, check=transcribed()) as caught:
             await running
     assert caught.value.execution.error.code == "outcome_unknown"
 

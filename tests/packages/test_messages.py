@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.transcripts import transcribed
 from thaiyyal import File, StepFailed
 from thaiyyal_kit.brokers import Rounds
 from thaiyyal_kit.messages import read_body, write_body
@@ -68,4 +69,4 @@ def test_json_of_more_values_than_a_node_takes_in_at_once_comes_as_text(monkeypa
     monkeypatch.setattr("thaiyyal_kit.messages.values_max", 3)
     found = [read_body(each, "auto") for each in (b"[1,2,3]", b'["\\",,,,"]', b"a,b,c,d,e", b" [1,2,3,4]")]
     assert [each["format"] for each in found] == ["json", "json", "text", "text"]
-    assert [each["problem"] for each in found] == [None, None, None, "it has more than 3 values"]
+    assert [each["problem"] for each in found] == [None, None, None, transcribed(3)]

@@ -11,6 +11,8 @@ import pytest
 
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.mqtt import MISSING, Mosquitto
+from tests.transcripts import transcribed
+from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_mqtt import Mqtt, messages, publish
@@ -53,7 +55,7 @@ async def values(events, count):
 
 
 async def test_what_is_published_is_read_with_its_properties(bus, topic):
-    assert await bus.test() == "MQTT 5, TLS verified"
+    assert await bus.test() == transcribed("MQTT 5")
     fields = {
         "topic": f"{topic}/a",
         "value": [2**63, "x" * 500_000],
@@ -145,10 +147,9 @@ async def test_what_has_no_room_comes_again_unless_it_has_qos_0(server, bus, top
     async with subscribed(bus, topic) as events:
         server.send(topic, [b"0", b"1"])
         server.send(topic, [b"dropped"], qos=0)
-        while "dropped" not in caplog.text:
-            await asyncio.sleep(0.01)
+        await until(lambda: any(record.name == "thaiyyal_mqtt.reading" for record in caplog.records))
         assert await values(events, 1) == [0]
-        with pytest.raises(ConnectionFailed, match="will send it again"):
+        with pytest.raises(ConnectionFailed, check=transcribed()):
             await anext(events)
     async with subscribed(bus, topic) as events:
         assert await values(events, 1) == [1]
@@ -188,8 +189,7 @@ async def test_a_killed_broker_goes_back_to_what_it_has_saved_and_ids_tell_what_
         await run_step(publish, connection=bus, topic=topic, value="saved")
         first = await anext(events)
         server.process.send_signal(signal.SIGUSR1)  # as at its autosave
-        while not saved.exists():
-            await asyncio.sleep(0.01)
+        await until(saved.exists)
         await first.ack()
         server.send(topic, [b"not saved"])
         server.kill()

@@ -10,6 +10,7 @@ import pytest
 import thaiyyal_mysql
 from tests.packages.servers.mysql import MARIADB, mariadb
 from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.testing import Context, opened
 
@@ -133,13 +134,13 @@ async def test_a_row_behind_a_gap_waits_for_a_writer_who_has_inserted_nothing_ye
 async def test_a_trigger_names_the_right_that_it_lacks(db, connect):
     await db.command("grant select on shop.* to reader identified by 'reads'")
     async with opened(connect(user="reader", password="reads")) as connection:
-        assert "grant the user LOCK TABLES" in await Db(thaiyyal_mysql, connection).refused_rows()
+        assert "LOCK TABLES" in await Db(thaiyyal_mysql, connection).refused_rows()
 
 
 async def test_a_port_that_says_nothing_is_given_up(connect):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         error = await failure(opened(connect(port=silent.getsockname()[1], timeout_s=0.1)).__aenter__())
-    assert "no answer of MySQL within 0.1 s" in error.message
+    assert error.message == transcribed("0.1 s")
 
 
 async def test_a_server_without_tls_gets_no_password(connect, server):
@@ -174,11 +175,11 @@ async def test_nothing_is_cut_on_a_lenient_server(db, connect):
 @pytest.mark.parametrize(
     ("kind", "values", "said"),
     [
-        ("enum('low', 'mid', 'high')", "('low'), ('mid'), ('high')", "does not compare"),
-        ("float", "(0.1), (0.7)", "does not compare"),
-        ("text", "('ada'), ('Ada')", "the same v"),
+        ("enum('low', 'mid', 'high')", "('low'), ('mid'), ('high')", transcribed()),
+        ("float", "(0.1), (0.7)", transcribed()),
+        ("text", "('ada'), ('Ada')", transcribed()),
     ],
 )
 async def test_pages_that_would_lose_or_repeat_rows_are_refused(db, kind, values, said):
     await db.command(f"create or replace table odd (v {kind})", f"insert into odd values {values}")
-    assert said in (await failure(db.query("select * from odd", order_by=["v"], limit=1))).message
+    assert (await failure(db.query("select * from odd", order_by=["v"], limit=1))).message == said

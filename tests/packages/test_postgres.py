@@ -11,6 +11,7 @@ import thaiyyal_postgres
 from tests.packages.servers.certificates import certificates
 from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names
 from tests.postgres import POSTGRES, postgres
+from tests.transcripts import transcribed
 from thaiyyal import StepFailed
 from thaiyyal.testing import Context, opened
 
@@ -116,7 +117,7 @@ async def test_parameters_take_the_type_of_their_place(db):
     assert (await db.query("select * from t where 2 = any(%(ids)s)", {"ids": [1, 2]}))["rows"] == [row]
     assert await db.column("select %(n)s * %(n)s + %(x)s", n=1000, x=0.1) == [1000000.1]
     assert await db.column("select length(%(text)s)", text="x" * 7_000_000) == [7_000_000]
-    assert (await failure(db.insert("a", "b\0c"))).message.startswith("rows[1]: a text of PostgreSQL cannot")
+    assert (await failure(db.insert("a", "b\0c"))).message == transcribed("rows[1]")
     assert (await failure(db.query("select wrong(%(ids)s)", {"ids": []}))).code == "sql_failed"
     assert await db.column() == []
 
@@ -204,8 +205,8 @@ async def test_tables_whose_rows_could_be_passed_over_are_refused(db):
         "create table t (id serial, n int); alter sequence t_id_seq cache 20; create view v as table t"
     )
     assert "CACHE 1" in await db.refused_rows(table="t")
-    assert "primary key" in await db.refused_rows(table="t", column="n")
-    assert "is a view" in await db.refused_rows(table="v")
+    assert await db.refused_rows(table="t", column="n") == transcribed()
+    assert await db.refused_rows(table="v") == transcribed()
 
 
 async def test_rows_of_the_hour_that_comes_twice_come_once(db, connect):

@@ -10,6 +10,7 @@ from pamqp import commands
 
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.rabbitmq import MISSING, RabbitServer
+from tests.transcripts import transcribed
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_rabbitmq import RabbitMQ, messages, publish
@@ -124,7 +125,7 @@ async def test_properties_that_the_library_cannot_read_block_nothing(server, bus
     async with read(bus, queue) as source:
         events = await source.take(3)
     assert values(events) == [b"\xff", 1, ""]
-    assert events[1].value["problem"] == "its headers cannot be read"
+    assert events[1].value["problem"] == transcribed()
 
 
 @pytest.mark.parametrize("queue", ["classic", "quorum"], indirect=True)
@@ -134,7 +135,7 @@ async def test_a_dry_run_gives_all_back_and_takes_nothing_from_a_reader(server, 
         assert values(await look.take(2)) == [0, 1]
     async with read(bus, queue, prefetch=1) as source:
         assert values(await source.take()) == [0]
-        with pytest.raises(StepFailed, match="pause its readers"):
+        with pytest.raises(StepFailed, check=transcribed()):
             async with read(bus, queue, dry_run=True) as look:
                 await look.take()
 
@@ -144,9 +145,9 @@ async def test_a_queue_that_is_deleted_or_missing_is_said(server, bus, queue):
     async with read(bus, queue) as source, server.channel() as channel:
         await source.take()
         await channel.queue_delete(queue)
-        with pytest.raises(StepFailed, match="was deleted"):
+        with pytest.raises(StepFailed, check=transcribed()):
             await source.take()
-    with pytest.raises(StepFailed, match=f"no queue '{queue}'"):
+    with pytest.raises(StepFailed, check=transcribed(queue)):
         async with read(bus, queue) as source:
             await source.take()
 

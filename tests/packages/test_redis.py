@@ -14,9 +14,11 @@ from tests.packages.servers.losing import losing
 from tests.packages.servers.redis import VALKEY, Sentinel, Valkey
 from tests.packages.sql_cases import failure
 from tests.postgres import lasting_port
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import ConnectionFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
+from thaiyyal_kit.tls import SAID
 from thaiyyal_redis import Redis
 
 pytestmark = pytest.mark.skipif(VALKEY is None, reason="needs Valkey (conda-forge: valkey-server)")
@@ -50,7 +52,7 @@ async def refused(fields, allowed=None):
 
 async def test_what_is_wrong_is_said_at_its_field(server, cache):
     assert (await cache.test()).startswith("Valkey ")
-    assert (await cache.test()).endswith(", TLS verified")
+    assert (await cache.test()).endswith(SAID["verify"])
     for field, fields in (
         ("password", {"password": "not-this-one"}),
         ("database", {"database": 99}),
@@ -207,7 +209,7 @@ async def test_entries_come_once_from_where_the_trigger_begins(run, cache):
         async with entries(begin) as other:
             assert (await other.take())[0].position == wanted
     async with entries("soon") as wrong:
-        assert "cannot begin" in (await failure(wrong.take())).message
+        assert (await failure(wrong.take())).message == transcribed("soon")
 
 
 async def test_sentinels_name_the_primary_which_has_to_be_allowed_also_after_a_failover():

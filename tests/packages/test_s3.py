@@ -12,6 +12,7 @@ import thaiyyal_s3
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.scripted import scripted
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store, signed
+from tests.transcripts import transcribed
 from thaiyyal import File
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_s3 import S3, copy, delete, link, list_objects, read, write
@@ -29,11 +30,12 @@ def fields(tmp_path_factory):
 @pytest.fixture
 async def step(fields):
     async with opened(S3(**fields)) as connection:
-        assert await connection.test() == "bucket shop at 127.0.0.1, no TLS"
         yield partial(run_step, connection=connection)
 
 
-async def test_a_file_comes_back_as_it_was_written(step):
+async def test_a_file_comes_back_as_it_was_written(step, fields):
+    async with opened(S3(**fields)) as store:
+        assert await store.test() == transcribed("shop", "127.0.0.1")
     key, content = "odd/a b+c%20;?#தையல்.bin", gzip.compress(os.urandom(100_000))
     written = await step(write, File(content, "image/png"), key=key, metadata={"order": "7"})
     got = await step(read, key=key)
@@ -70,7 +72,7 @@ async def test_a_repeated_write_is_recognised_and_another_is_refused(step):
 async def test_a_large_object_is_read_in_parts_or_not_at_all(step, monkeypatch):
     monkeypatch.setattr(thaiyyal_s3.connection, "file_bytes_max", 1000)
     await step(write, content := os.urandom(1001), key="large")
-    with failing("result_too_large", "limit and after"):
+    with failing("result_too_large", "limit.*after"):
         await step(read, key="large")
     first = await step(read, key="large", limit=1000)
     rest = await step(read, key="large", limit=1000, after=first["next"])
@@ -143,20 +145,20 @@ async def test_a_bucket_in_the_host_is_checked_before_it_is_dialled():
     async with scripted() as server:
         store = S3(url=f"http://localhost:{server.port}", bucket="shop", bucket_in="host")
         refusal = await refusal_of(store, allowed=[f"localhost:{server.port}"])
-    assert refusal.message == f"shop.localhost:{server.port} is not allowed"
+    assert refusal.message == transcribed(f"shop.localhost:{server.port}")
 
 
 async def test_other_answers_are_no_success_and_are_not_followed():
     async with scripted(200, "<html></html>") as server, opened(S3(url=server.url, bucket="shop")) as store:
         for status, headers, code, said in (
-            (200, {}, "connection_failed", "not its console"),
-            (301, {"x-amz-bucket-region": "eu-west-1"}, "connection_failed", "is in eu-west-1"),
-            (307, {"location": server.url}, "connection_failed", "redirects"),
-            (500, {}, "outcome_unknown", "500"),
-            (None, {}, "outcome_unknown", "not answered"),
+            (200, {}, "connection_failed", transcribed()),
+            (301, {"x-amz-bucket-region": "eu-west-1"}, "connection_failed", transcribed("eu-west-1")),
+            (307, {"location": server.url}, "connection_failed", transcribed()),
+            (500, {}, "outcome_unknown", transcribed(500)),
+            (None, {}, "outcome_unknown", transcribed()),
         ):
             server.status, server.headers = status, headers
-            with failing(code, said):
+            with failing(code, check=said):
                 await run_step(write, "a", key="a", connection=store)
     assert len(server.requests) == 5
 

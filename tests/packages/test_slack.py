@@ -9,7 +9,9 @@ from slack_sdk.models.blocks import Block, RichTextElementParts
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.scripted import scripted
+from tests.transcripts import transcribed
 from thaiyyal.testing import opened, run_step
+from thaiyyal_kit.tls import SAID
 from thaiyyal_slack import Slack, chars_max, post, post_blocks
 
 TOKEN = "TheTokenOfTheWebhook1234"
@@ -92,7 +94,7 @@ async def test_a_failure_is_said_without_the_address_and_nothing_is_sent_again(h
 
 async def test_the_test_posts_no_message(hook, slack):
     hook.status, hook.body = 400, "no_text"
-    assert await slack.test() == "127.0.0.1 knows the webhook, no TLS"
+    assert await slack.test() == transcribed("127.0.0.1")
     assert hook.last == {}
     hook.status, hook.body = 403, "invalid_token"
     assert (await refusal_of(Slack(url=hook.url))).field == "url"
@@ -110,9 +112,9 @@ async def test_the_checked_address_is_dialled_and_the_certificate_is_that_of_the
     async with scripted(400, "no_text", tls) as hook:
         monkeypatch.delattr(socket, "getaddrinfo")
         url = f"https://hooks.localhost:{hook.port}"
-        for fields, said in (({"ca": made.ca}, "TLS verified"), ({"tls": "unverified"}, "TLS not verified")):
+        for fields in ({"ca": made.ca}, {"tls": "unverified"}):
             async with opened(Slack(url=url, **fields)) as slack:
-                assert (await slack.test()).endswith(said)
+                assert (await slack.test()).endswith(SAID[fields.get("tls", "verify")])
         assert (await refusal_of(Slack(url=url))).field == "ca"
         assert (await refusal_of(Slack(url=url.replace("hooks", "other"), ca=made.ca))).field == "ca"
 

@@ -12,6 +12,7 @@ import pytest
 
 import thaiyyal_sqlite
 from tests.packages.sql_cases import INSERT, AnyDatabase, Db, failure
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.testing import opened
 
@@ -66,13 +67,13 @@ async def test_only_an_allowed_file_is_opened(connect, path, tmp_path):
     path.with_name("link").symlink_to(tmp_path / "outside")
     path.with_name("text").write_text("no database" * 20)
     for name, mode, said in (
-        ("../outside", "create", "not allowed"),
-        ("link", "create", "not allowed"),
-        ("missing", "write", 'mode "create"'),
-        ("text", "write", "not a database"),
+        ("../outside", "create", transcribed()),
+        ("link", "create", transcribed()),
+        ("missing", "write", transcribed('"create"')),
+        ("text", "write", transcribed("not a database")),
     ):
         opening = opened(connect(path=f"{path.parent}/{name}", mode=mode), allowed=[str(path.parent)])
-        assert said in (await failure(opening.__aenter__())).message
+        assert (await failure(opening.__aenter__())).message == said
     assert not (tmp_path / "outside").exists()
     async with opened(connect(path=f"{path.parent}/new", mode="create")) as connection:
         assert (await connection.test()).endswith(", 0 tables")
@@ -100,7 +101,7 @@ async def test_a_file_that_is_only_read_or_locked_is_not_written(connect, path):
         with closing(sqlite3.connect(path)) as other:
             other.execute("begin immediate")
             error = await failure(Db(thaiyyal_sqlite, connection).insert("a"))
-    assert (error.message, error.retryable) == ("the write was not begun: database is locked", True)
+    assert (error.message, error.retryable) == (transcribed("database is locked"), True)
 
 
 async def test_a_cancelled_step_is_stopped_and_leaves_nothing(db, path):

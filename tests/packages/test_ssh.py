@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 from functools import partial
 
 import asyncssh
@@ -9,6 +10,7 @@ import pytest
 
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.ssh import SSHD, openssh
+from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_kit import files
@@ -43,10 +45,12 @@ async def appears(path):
 
 
 async def test_an_unknown_or_changed_host_key_is_refused_and_shown(server):
-    for given, said in ((None, "not known yet"), (other_key(), "has changed")):
+    for given in (None, other_key()):
         refusal = await refusal_of(Ssh(**server.fields | {"host_key": given}))
         assert (refusal.field, refusal.message.rpartition(": ")[2]) == ("host_key", server.fields["host_key"])
-        assert said in refusal.message
+        assert re.sub(r"SHA256:[\w+/]+", "<fingerprint>", refusal.message.rpartition(": ")[0]) == transcribed(
+            "<fingerprint>"
+        )
     scanned = f"\ufeff# comment\n{other_key()}[127.0.0.1]:22 {server.fields['host_key']}"
     async with opened(Ssh(**server.fields | {"host_key": scanned})) as ssh:
         assert (await ssh.test()).startswith("OpenSSH")

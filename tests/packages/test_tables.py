@@ -13,6 +13,7 @@ import openpyxl
 
 import thaiyyal_tables as tables
 from tests.packages.sql_cases import failure
+from tests.transcripts import transcribed
 from thaiyyal import StepFailed
 from thaiyyal.testing import run_step
 from workflow.level2.formats.excel import read_excel
@@ -140,22 +141,22 @@ async def test_a_long_table_comes_in_pages_whose_columns_have_one_kind():
 
 async def test_what_cannot_be_read_or_written_says_why():
     for step, given, fields, said in (
-        (tables.read, saved(June=SALES), {"sheet": "July"}, "there are 'June'"),
-        (tables.read, saved(June=SALES)[:900], {}, "damaged"),
-        (tables.read, saved(far=[["a"], *[[]] * 9000, {"XFD": 1}]), {}, "far from the table"),
-        (tables.read, {"a": 1}, {}, "neither a file nor a text"),
-        (tables.read, "a,b", {"after": "x"}, "not the `next`"),
-        (tables.sheets, b"a,b", {}, "no workbook"),
-        (tables.write, [1], {}, "array of objects"),
-        (tables.write, [RICE], {"sheet": "a/b"}, "no name for a sheet"),
-        (tables.write, [RICE], {"formats": {"prize": "0"}}, "formats has prize"),
-        (tables.write, [{"a": "x" * 32_768}], {}, "32767 characters"),
-        (tables.write, [{str(n): 1} for n in range(1500)], {}, "write several"),
-        (tables.write, [{"a": "த"}], {"output_type": "CSV", "encoding": "latin-1"}, "line 2 has"),
-        (tables.write, [RICE], {"output_type": "CSV", "encoding": "zip"}, "no encoding"),
+        (tables.read, saved(June=SALES), {"sheet": "July"}, transcribed("'June'")),
+        (tables.read, saved(June=SALES)[:900], {}, transcribed()),
+        (tables.read, saved(far=[["a"], *[[]] * 9000, {"XFD": 1}]), {}, transcribed()),
+        (tables.read, {"a": 1}, {}, transcribed()),
+        (tables.read, "a,b", {"after": "x"}, transcribed("`next`")),
+        (tables.sheets, b"a,b", {}, transcribed()),
+        (tables.write, [1], {}, transcribed()),
+        (tables.write, [RICE], {"sheet": "a/b"}, transcribed("a/b")),
+        (tables.write, [RICE], {"formats": {"prize": "0"}}, transcribed("formats", "prize")),
+        (tables.write, [{"a": "x" * 32_768}], {}, transcribed(32767)),
+        (tables.write, [{str(n): 1} for n in range(1500)], {}, transcribed()),
+        (tables.write, [{"a": "த"}], {"output_type": "CSV", "encoding": "latin-1"}, transcribed("line 2")),
+        (tables.write, [RICE], {"output_type": "CSV", "encoding": "zip"}, transcribed("zip")),
     ):
         error = await failure(run_step(step, given, **fields))
-        assert (said in error.message, error.retryable) == (True, False), error
+        assert (error.message, error.retryable) == (said, False)
 
 
 async def test_what_s3_or_ssh_has_read_is_a_table_unless_it_is_a_part():
@@ -164,7 +165,7 @@ async def test_what_s3_or_ssh_has_read_is_a_table_unless_it_is_a_part():
     assert (await run_step(tables.sheets, read))["sheets"][0]["name"] == "June"
     read |= {"file": None, "text": "a,b\n1,2"}
     assert await rows_of(read) == [{"a": 1, "b": 2}]
-    assert "only a part" in (await failure(rows_of(read | {"next": 7}))).message
+    assert (await failure(rows_of(read | {"next": 7}))).message == transcribed()
 
 
 async def test_the_name_of_a_file_says_what_is_written():

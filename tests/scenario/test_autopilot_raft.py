@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from node.cluster.autopilot import Seat
 from tests.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
+from tests.unit.cluster.test_autopilot import Story, learner, voter
 from tests.waiting import until
 
 
@@ -27,11 +29,18 @@ async def grow(rig: Rig, *names: str) -> None:
         await rig.join(name)
 
 
+def outlook(seat: Seat) -> str:
+    """Return the autopilot's description of a learner that has been in this state for a minute."""
+    story = Story()
+    story.stay(60, voter("n1"), seat)
+    return story.look(voter("n1"), seat).next.partition("; ")[0]
+
+
 async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vote(rig: Rig) -> None:
     await grow(rig, "n1", "n2")
     await until(lambda: rig.learners() == ["n2"])
     leader = await rig.leader()
-    await until(lambda: "ready and waits for another" in leader.control.steering.last_decision.next)
+    await until(lambda: outlook(learner("n2")) in leader.control.steering.last_decision.next)
     assert rig.voters() == ["n1"]
     view = await rig.nodes["n2"].control.view()
     assert (view.voters, view.losses_survived, view.voters_wanted) == (1, 0, 3)
@@ -123,7 +132,9 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     fourth.coordinator.history_is_complete = False
     drained = next(node for node in rig.nodes.values() if not node.leads and node is not fourth)
     await leader.control.drain(drained.name, on=True)
-    await until(lambda: "n4 copies the history" in leader.control.steering.last_decision.next)
+    await until(
+        lambda: outlook(learner("n4", history_complete=False)) in leader.control.steering.last_decision.next
+    )
     assert "n4" not in rig.voters()
     fourth.coordinator.history_is_complete = True
     await until(lambda: "n4" in rig.voters() and drained.name not in rig.voters())

@@ -10,6 +10,7 @@ import pytest
 
 from node.coordinator.engine import StartRequest
 from tests.cluster_rig import Node, Rig
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans
 from tests.waiting import until
@@ -40,13 +41,14 @@ def work(node: Node, date: float) -> None:
     node.coordinator.leader.attach("w1", FakeWorkers(node.coordinator, behave), capacity=9)
 
 
-async def until_told(rig: Rig, leader: Node, name: str, words: str) -> None:
-    """`members` says this of a node."""
+async def clock_warning(leader: Node, name: str) -> str:
+    """Wait until the only warning about a node is that its clock is off by an hour, and return that text."""
 
-    async def is_reported() -> bool:
-        return {member.id: member.detail for member in await leader.control.members()}[name] == words
+    async def find() -> str:
+        detail = {member.id: member.detail for member in await leader.control.members()}[name]
+        return detail if "3600.0" in detail and "; " not in detail else ""
 
-    await until(is_reported, what=f"{name}: {words}")
+    return await until(find, what=f"a warning about the clock of {name}")
 
 
 async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: Rig) -> None:
@@ -62,7 +64,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     leader = await rig.leader()
     assert leader is wrong
     work(leader, date)
-    await until_told(rig, leader, wrong.name, "its clock is 3600.0 s ahead of the voters' clocks")
+    assert await clock_warning(leader, wrong.name) == transcribed()
     assert abs(leader.coordinator.judged_wall() - time.time()) < 600.0
     assert (await leader.coordinator.get(view.id)).status == "waiting"
 
@@ -73,7 +75,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
 async def test_a_leader_whose_clock_is_an_hour_behind_starts_nothing_late(rig: Rig) -> None:
     leader = await rig.leader()
     leader.clock.ahead_s = -3600.0
-    await until_told(rig, leader, leader.name, "its clock is 3600.0 s behind the voters' clocks")
+    assert await clock_warning(leader, leader.name) == transcribed()
     date = time.time() - 1.0
     work(leader, date)
     (view,) = await leader.coordinator.start(

@@ -31,7 +31,7 @@ from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from tests.forward_rig import Begun, Wires
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import FakeWorkers, Plans
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import until
 from workflow.messages import SegmentResult, Task
 
 TWO = chain(2)
@@ -133,15 +133,16 @@ class Cluster:
         self.begun = Begun()
         self.nodes: dict[str, Node] = {}
 
-    async def leader(self) -> Node:
-        async with asyncio.timeout(DEADLINE_S):
-            while True:
-                for node in self.nodes.values():
-                    if node.coordinator is not None and node.coordinator.is_leading:
-                        assert node.raft is not None
-                        if node.raft.is_leader:
-                            return node
-                await asyncio.sleep(0.01)
+    async def leader(self, *, other_than: Node | None = None) -> Node:
+        def find() -> Node | None:
+            for node in self.nodes.values():
+                if node.coordinator is not None and node.coordinator.is_leading:
+                    assert node.raft is not None
+                    if node.raft.is_leader:
+                        return None if node is other_than else node
+            return None
+
+        return await until(find, what="a leader", every_s=0.01)
 
     async def kill(self, node: Node) -> None:
         """Without a goodbye to anybody."""
@@ -193,8 +194,7 @@ class Load:
                 clients.create_task(self._client(number))
 
     async def reached(self, share: float) -> None:
-        while len(self.answered) < self.count * share:
-            await asyncio.sleep(0.005)
+        await until(lambda: len(self.answered) >= self.count * share, every_s=0.005)
 
     async def _client(self, number: int) -> None:
         while self._next < self.count:
@@ -271,9 +271,7 @@ async def test_starts_survive_leaders_that_are_cut_off(tmp_path: Path) -> None:
         async def isolate_and_heal() -> None:
             leader = await cluster.leader()
             cluster.network.isolate(leader.name)
-            async with asyncio.timeout(DEADLINE_S):
-                while (await cluster.leader()) is leader:
-                    await asyncio.sleep(0.01)
+            await cluster.leader(other_than=leader)
             cluster.network.heal()
 
         await under_load(cluster, isolate_and_heal)
@@ -333,9 +331,7 @@ async def test_starts_survive_changes_of_leader_over_real_links(tmp_path: Path, 
                     await leader.raft.transfer_leadership()
                 return
             cluster.network.isolate(leader.name)
-            async with asyncio.timeout(DEADLINE_S):
-                while (await cluster.leader()) is leader:
-                    await asyncio.sleep(0.01)
+            await cluster.leader(other_than=leader)
             cluster.network.heal()
 
         await connect(meshes, ports)

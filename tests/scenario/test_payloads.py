@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from node.values.in_runner import RunnerPayloads
 from node.values.references import CHUNK_BYTES, Reference, find, manifest_of, object_path
 from node.worker.messages import TaskOutcome
 from tests.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, value
+from tests.transcripts import transcribed
 from tests.waiting import until
 from workflow.messages import SegmentResult
 
@@ -105,8 +107,9 @@ async def test_a_leader_that_is_deposed_while_it_is_asked_has_stored_nothing(tmp
         leader = await rig.leader()
         for node in await rig.followers():
             await node.stop()
-        with pytest.raises(Unavailable, match="lost leadership"):
+        with pytest.raises(Unavailable) as refused:
             await leader.payloads.keep(value(0.2), tenant="default")
+        assert re.sub(r"\d+", "<n>", str(refused.value)) == transcribed()
 
 
 async def test_the_leader_is_killed_while_a_value_is_stored(tmp_path: Path) -> None:
@@ -310,7 +313,7 @@ async def test_no_node_gives_a_tenant_what_another_one_has_stored(tmp_path: Path
                 node.payloads.look(theirs.hash, "umbrella"),
                 node.payloads.use([theirs.hash], "umbrella"),
             ):
-                with pytest.raises(NotFound, match=f"no payload {theirs.hash.hex()} is stored"):
+                with pytest.raises(NotFound, check=transcribed(theirs.hash.hex())):
                     await ask
             await node.payloads.use([theirs.hash], "acme")  # on this disk now, and still no other's
             with pytest.raises(NotFound):
@@ -334,5 +337,5 @@ async def test_limits_are_told_as_what_they_are(tmp_path: Path) -> None:
 async def test_voters_without_room_on_their_disks_refuse(tmp_path: Path) -> None:
     async with three_voters(tmp_path, replace(SETTINGS, disk_reserve_bytes=1 << 60)) as rig:
         leader = await rig.leader()
-        with pytest.raises(StorageFull, match="kept for the log"):
+        with pytest.raises(StorageFull, match=str(1 << 60)):
             await leader.payloads.keep(value(1), tenant="default")

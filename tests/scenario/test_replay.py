@@ -25,6 +25,10 @@ from tests.bundles_rig import payload_of
 from tests.embedded_node import embedded_node
 from tests.process.test_examples import EXAMPLES, NAMES, SIGNALS, start
 from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_otherwise
+from workflow.definition import LoadError
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.steps.registry import LEVEL1
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 MODULES = ["examples.thumbnails", "examples.digest"]
@@ -137,7 +141,10 @@ def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_
         other = changed(run.workflow, rng)
         replayed = replay(reading, bundle.id, Change(workflow=payload_of(other)), step_types=TYPES)
         outcomes[replayed.verdict.outcome] += 1
-        assert replayed.verdict.outcome != "not_replayed" or "does not load" in replayed.verdict.why, seed
+        if replayed.verdict.outcome == "not_replayed":
+            with pytest.raises(LoadError) as refused:
+                compile_plan(load(payload_of(other), registry={**LEVEL1, **TYPES}, for_others=True))
+            assert refused.value.text in replayed.verdict.why, seed
         own = ReadingOfBundle(bundle, replayed.sources())
         assert all(own.timeline(id).last == len(own.timeline(id).events) for id in own.sources), seed
         if is_calm and replayed.verdict.outcome == "same":

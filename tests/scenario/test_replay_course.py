@@ -251,7 +251,8 @@ def test_a_new_default_of_an_input_is_a_difference_and_a_new_required_input_too(
     assert fields(again(bundle_of(workflow, {}), other)) == [("", 1, 2)]
     assert told(again(bundle_of(workflow, {"rate": 7}), other)) == []
     strict = workflow | {"inputs": {"who": {"type": "string", "required": True}}}
-    assert "is required" in str(again(bundle_of(workflow, {"rate": 7}), strict).verdict.differences[0])
+    error = again(bundle_of(workflow, {"rate": 7}), strict).verdict.differences[0].fields[0].would_be
+    assert error["message"] == transcribed("who")
 
 
 # --- functions
@@ -450,10 +451,10 @@ def test_the_cases_of_the_original_engine_replay_as_the_same(family):
 def test_a_recording_that_is_missing_or_cut_says_so():
     bundle = bundle_of(RETRIED, http=answers(BUSY, BUSY))
     source = bundle.sources[ID]
-    for count, why in ((0, "no recording"), (2, "execution_bytes_max")):
+    for count, why in ((0, transcribed()), (2, transcribed("execution_bytes_max"))):
         parts = parts_of([(1, at, move) for at, move in enumerate(moves_of(source.parts, count))])
         verdict = again(replace(bundle, sources={ID: replace(source, parts=parts)})).verdict
-        assert (verdict.outcome, why in verdict.why) == ("not_recorded", True)
+        assert (verdict.outcome, verdict.why) == ("not_recorded", why)
 
 
 def test_a_definition_that_does_not_load_says_why():

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
@@ -172,7 +173,8 @@ def settled(log: Log) -> bool:
 
 async def test_everybody_gets_the_new_ca_and_holds_its_key_before_the_old_one_goes(log: Log) -> None:
     before = log.nodes["a"].keeper.identity
-    assert "lack the new CA" in await log.nodes["a"].rotating.replace_ca(finish=False)
+    progress = await log.nodes["a"].rotating.replace_ca(finish=False)
+    assert re.sub(r"\b[abc](, [abc])*\b", "<nodes>", progress) == transcribed()
     assert await log.nodes["a"].rotating.replace_ca(finish=False), "asked twice it is one replacement"
     await until(lambda: settled(log))
     for node in log.nodes.values():
@@ -249,7 +251,12 @@ async def test_a_certificate_that_does_not_hold_here_is_not_taken(
     node = log.nodes["c"]
     before = node.keeper.identity
     node.follower._wall = lambda: datetime.now(UTC) + timedelta(days=400)
-    await until(
-        lambda: any("set the clocks" in str(record.__dict__.get("reason")) for record in caplog.records)
-    )
+
+    def reasons_with_a_date() -> list[str]:
+        failures = [
+            each for each in caplog.records if getattr(each, "event", "") == "security.renewal_failed"
+        ]
+        return [each.reason for each in failures if re.search(r"\d{4}-\d\d-\d\d", each.reason)]
+
+    assert (await until(reasons_with_a_date))[0] == transcribed()
     assert node.keeper.identity == before

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from tests.packages.servers.broker import Broker
+from tests.waiting import eventually
 
 JARS = Path(__file__).resolve().parents[3] / "build/tools/kafka"
 MISSING = "" if shutil.which("java") and JARS.is_dir() else "no Kafka: `make soak` fetches it with Maven"
@@ -41,10 +41,8 @@ class KafkaServer(Broker):
         """The controller has answered before the broker leads them."""
         admin = AdminClient(self.settings())
         wanted = {TopicPartition(topic, number): OffsetSpec.latest() for number in range(partitions)}
-        while len(admin.list_topics(topic, 60).topics[topic].partitions) < partitions:
-            time.sleep(0.05)
-        while any([each.exception() for each in admin.list_offsets(wanted).values()]):  # noqa: C419 - all end
-            time.sleep(0.05)
+        eventually(lambda: len(admin.list_topics(topic, 60).topics[topic].partitions) >= partitions)
+        eventually(lambda: not [each for each in admin.list_offsets(wanted).values() if each.exception()])
 
     def send(self, topic: str, values: Iterable[bytes | None], **more: Any) -> None:
         failed: list[Any] = []

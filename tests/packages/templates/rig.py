@@ -136,7 +136,7 @@ class Used:
         assert not unanswered(parameters, answers)
         workflow, self._schedule = filled(self.template, answers)
         warnings = [each["message"] for each in self.client.validate(workflow).get("warnings", ())]
-        assert [each for each in warnings if not each.startswith("nothing is wrong in a new workflow")] == []
+        assert [each for each in warnings if "version 0.1" not in each] == []
         self.client.register_workflow(workflow, workflow_id=self.name)
 
     def start(self, **inputs: Any) -> str:

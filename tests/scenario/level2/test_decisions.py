@@ -66,9 +66,11 @@ def send(it: Level2, id: str, name: str, payload: Any, by: Caller, **more: Any) 
         return asyncio.ensure_future(it.engine.signal(id, name, codec.encode(from_json(payload)), **more))
 
 
-def refused(code: str, text: str = "") -> Any:
+def refused(code: str, message: Transcribed | None = None) -> Any:
     """The signal is refused for this reason."""
-    return pytest.raises(RequestInvalid, match=text or None, check=lambda error: error.detail_code == code)
+    return pytest.raises(
+        RequestInvalid, check=lambda error: error.detail_code == code and (message is None or message(error))
+    )
 
 
 @pytest.fixture(params=[1, 2], ids=["level 1", "level 2"])
@@ -86,7 +88,7 @@ async def test_what_is_no_decision_is_refused_with_the_form_and_the_step_waits_o
     async with level2(level=level) as it:
         id = await waiting(it, asks(first=is_early), "go" if is_early else "approval:boss")
         for payload in [*NOT_DECISIONS, {**YES, "claimed_by": "ann"}, {**YES, "aproved": False}]:
-            with refused("decision_invalid", r'Send \{"approved": true\} or \{"approved": false\}'):
+            with refused("decision_invalid", transcribed('{"approved": true}', '{"approved": false}')):
                 await send(it, id, "approval:boss", payload, ANN)
         assert it.engine.replica.state.executions[id].signals is None, "nothing was kept"
         if is_early:
@@ -102,7 +104,7 @@ async def test_a_decision_by_the_name_of_a_payload_is_refused_with_the_reason() 
         id = await waiting(it, asks(first=False), "approval:boss")
         with (
             acting_as(EVE),
-            refused("decision_invalid", "it is the name of a payload, or too big for a decision"),
+            refused("decision_invalid", transcribed()),
         ):
             await it.engine.signal(id, "approval:boss", named)
         assert waits(it, id) == ["approval:boss"]
@@ -164,8 +166,8 @@ async def test_an_approval_is_decided_by_its_approvers_alone(
         id = await waiting(
             it, asks(first=is_early, approvers=approvers), "go" if is_early else "approval:boss"
         )
-        for other in {ANN, BOB, EVE, ROOT} - {who} if approvers else ():
-            with refused("not_an_approver", f"may not decide approval:boss: that is for {approvers[0]}"):
+        for other in [each for each in (ANN, BOB, EVE, ROOT) if approvers and each != who]:
+            with refused("not_an_approver", transcribed("approval:boss", approvers[0])):
                 await send(it, id, "approval:boss", {**YES, "by": approvers[0]}, other)
         view = await send(it, id, "approval:boss", YES, who)
         assert view.signal == SignalView(not is_early, ["go"] if is_early else [])
@@ -178,13 +180,11 @@ async def test_approvers_that_are_computed_are_known_when_the_step_begins_to_wai
     payload = asks(approvers=["{{ inputs.boss }}", "group:{{ inputs.group }}"])
     async with level2() as it:
         id = await waiting(it, payload, "go", boss="ann", group="finance")
-        with refused("not_waiting", "who may decide step boss is computed when it begins to wait"):
+        with refused("not_waiting", transcribed("boss")):
             await send(it, id, "approval:boss", YES, ANN)
         await send(it, id, "go", None, EVE)
         await until(lambda: waits(it, id) == ["approval:boss"])
-        with refused(
-            "not_an_approver", "local:eve may not decide approval:boss: that is for ann, group:finance"
-        ):
+        with refused("not_an_approver", transcribed("local:eve", "approval:boss", "ann, group:finance")):
             await send(it, id, "approval:boss", {**YES, "by": "ann"}, EVE)
         (reason,) = [each for each in (await it.engine.why(id)).reasons if each.code == "signal"]
         assert reason.detail == {"signal": "approval:boss", "approvers": ["ann", "group:finance"]}
@@ -267,11 +267,11 @@ async def test_a_name_that_is_computed_is_no_way_around_the_approvers() -> None:
 async def test_a_name_that_no_step_has_is_refused_with_those_that_there_are(level: int) -> None:
     async with level2(level=level) as it:
         id = await waiting(it, asks(), "go")
-        text = "ever waits for signal approve:boss; it waits for go now, and may later wait for approval:boss"
+        text = transcribed("approve:boss", "go", "approval:boss")
         with refused("signal_unknown", text):
             await send(it, id, "approve:boss", YES, ANN)
         view = await it.start({"nodes": [node("pause", "delay", duration="1h")], "edges": []})
-        with refused("signal_unknown", "it waits for no signal now$"):
+        with refused("signal_unknown", transcribed()):
             await send(it, view.id, "go", 1, ANN)
 
 
@@ -311,7 +311,7 @@ async def test_an_answer_after_the_reminder_decides_the_reminder(level: int) -> 
 async def test_an_answer_that_no_step_can_take_any_more_is_refused_with_what_waits(level: int) -> None:
     async with level2(level=level) as it:
         id = await waiting(it, reminded("approval:again"), "mailed", patience="1ms")
-        text = "will wait for signal approval:manager any more; it waits for mailed now, and may later wait for appr"
+        text = transcribed("approval:manager", "mailed", "approval:again")
         with refused("not_waiting", text):
             await send(it, id, "approval:manager", YES, ANN)
 
@@ -333,7 +333,7 @@ async def test_a_signal_for_the_next_round_of_a_loop_is_kept_and_none_for_a_loop
         for name in ("in", "in", "out", "out"):
             await send(it, view.id, name, None, EVE)
         await until(lambda: waits(it, view.id) == ["end"])
-        with refused("not_waiting", "it waits for end now$"):
+        with refused("not_waiting", transcribed("end")):
             await send(it, view.id, "in", None, EVE)
 
 
@@ -390,7 +390,7 @@ async def test_a_value_for_an_approval_is_of_who_may_decide_and_has_their_login(
     async with level2() as it:
         skips = [await waiting(it, payload, "approval:boss") for _ in range(2)]
         for id, who in zip(skips, (ANN, ROOT), strict=True):
-            with acting_as(EVE), refused("not_an_approver", "that is for ann, admins"):
+            with acting_as(EVE), refused("not_an_approver", transcribed("ann, admins")):
                 await it.engine.operate(id, Skip("boss", (), forged, "ann"))
             with acting_as(who):
                 await it.engine.operate(id, Skip("boss", (), forged, "ann"))
@@ -464,7 +464,7 @@ async def test_what_was_decided_in_a_loop_stands_for_nothing_else_in_a_fork() ->
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("each")):
                 await it.engine.operate(view.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
-            with refused("not_an_approver", "may not decide approval boss: that is for ann, admins"):
+            with refused("not_an_approver", transcribed("boss", "ann, admins")):
                 results = {"each": codec.encode([{"approved": True, "by": "ann"}])}
                 await it.engine.operate(view.id, Fork("b" * 26, "paid", results=results))
             same = await it.engine.operate(view.id, Fork("c" * 26, "paid"))
@@ -480,7 +480,7 @@ async def test_a_sub_workflow_is_no_way_around_its_approvals() -> None:
         value = codec.encode({"value": {"approved": True, "by": "ann"}})
         with (
             acting_as(EVE),
-            refused("not_an_approver", "may not decide approval boss: that is for ann, admins"),
+            refused("not_an_approver", transcribed("boss", "ann, admins")),
         ):
             await it.engine.operate(parent.id, Skip("ask", (), value))
         await send(it, child, "approval:boss", YES, ANN)

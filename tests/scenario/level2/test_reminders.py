@@ -244,13 +244,8 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
         await send(it, id, NAME, YES, BOB)
         with pytest.raises(Conflict, check=transcribed()):
             await say(it, id, BOB, HANDED_ON, to="eve")
-        for to, why in (
-            ("group:all", "is a group"),
-            ("sue", "has started"),
-            ("bob@example.org", "has decided already"),
-            ("ann", "is asked already"),
-        ):
-            with pytest.raises(RequestInvalid, match=why):
+        for to in ("group:all", "sue", "bob@example.org", "ann"):
+            with pytest.raises(RequestInvalid, check=transcribed()):
                 await say(it, id, FINANCE, HANDED_ON, to=to)
         await say(it, id, ANN, HANDED_ON, to="eve")
         with pytest.raises(RequestInvalid, check=transcribed()):
@@ -261,9 +256,9 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
         assert [one["by"] for one in output(await it.end(id))["decisions"]] == [BOB.subject, ANN.subject]
 
 
-async def has_no_vote(it: Level2, id: str, who: Caller, why: str) -> None:
+async def has_no_vote(it: Level2, id: str, who: Caller, *values: str) -> None:
     """Nor does that count which the leader has judged a moment before."""
-    assert why in (await question(it, id, who))["why_not"]
+    assert (await question(it, id, who))["why_not"] == transcribed(*values)
     x = it.engine.state.executions[id]
     place, by = place_of(x, x.attempts[0]), who.subject
     for judged_before in (
@@ -280,7 +275,7 @@ async def test_a_vote_that_was_handed_on_is_of_whoever_answers_first(first: Call
         id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=2))
         await say(it, id, ANN, HANDED_ON, to="eve")
         await send(it, id, NAME, YES, first)
-        await has_no_vote(it, id, second, f"{first.subject} has decided with the vote")
+        await has_no_vote(it, id, second, first.subject)
         await send(it, id, NAME, YES, FINANCE)
         assert [one["by"] for one in output(await it.end(id))["decisions"]] == [
             first.subject,
@@ -293,13 +288,13 @@ async def test_a_vote_that_is_handed_on_anew_is_taken_from_all_who_had_it_since(
         id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=3))
         for who, to in ((ANN, "eev"), (ANN, "eve"), (EVE, "sue"), (ANN, "bob@example.org")):
             await say(it, id, who, HANDED_ON, to=to)
-        await has_no_vote(it, id, EVE, "taken back")
+        await has_no_vote(it, id, EVE)
         x = it.engine.state.executions[id]
         to_one_who_has = c.Say(id, "boss", place_of(x, x.attempts[0]), HANDED_ON, "jwt:fay", "ann", None, "")
         with pytest.raises(Conflict, check=transcribed()):
             await it.engine.propose(to_one_who_has)
         await send(it, id, NAME, YES, BOB)
-        await has_no_vote(it, id, ANN, "has decided with the vote")
+        await has_no_vote(it, id, ANN)
         await say(it, id, FINANCE, HANDED_ON, to="eve")
         await send(it, id, NAME, YES, EVE)
         assert [one["by"] for one in (await question(it, id))["decisions"]] == [BOB.subject, EVE.subject]

@@ -18,6 +18,7 @@ from tests.forward_rig import engine_of
 from tests.level2_rig import level2, output, results
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import raise_level
+from tests.waiting import until
 from workflow import codec
 from workflow.steps.base import HttpFailed, HttpRequest, HttpResponse
 
@@ -228,11 +229,12 @@ async def test_a_loop_that_waits_says_in_which_round_it_is():
     async with level2() as node_:
         view = await node_.start(payload)
         await node_.engine.signal(view.id, "answer", codec.encode(1.0))
-        found = []
-        while ("answer", (1,)) not in found:
-            await asyncio.sleep(0)
+
+        async def reasons_in_second_round():
             reasons = (await node_.engine.why(view.id)).reasons
-            found = [(reason.step, reason.path) for reason in reasons]
+            return ("answer", (1,)) in [(reason.step, reason.path) for reason in reasons] and reasons
+
+        reasons = await until(reasons_in_second_round, every_s=0)
         assert (reasons[0].step, reasons[0].text) == ("loop", transcribed("2"))
 
 
@@ -293,8 +295,11 @@ async def test_a_dead_letter_names_its_item():
     payload["nodes"][1]["policy"] = {"on_exhausted": "dead_letter"}
     async with level2() as node_:
         await node_.start(payload)
-        while not (letters := (await engine_of(node_.engine).ask(ListLetters(LetterFilter()))).items):
-            await asyncio.sleep(0)
+
+        async def dead_letters():
+            return (await engine_of(node_.engine).ask(ListLetters(LetterFilter()))).items
+
+        letters = await until(dead_letters, every_s=0)
     assert (letters[0].error.place, letters[0].error.item) == ("share[1]", "138")
 
 
@@ -384,8 +389,7 @@ async def test_a_loop_behind_which_retry_stands_goes_on_too():
     payload["edges"] = edges("each.item>order", "each>again", "again>all")
     async with level2(http=shop) as node_:
         started = await node_.start(payload)
-        while shop.asked.count("3") < 2:
-            await asyncio.sleep(0)
+        await until(lambda: shop.asked.count("3") >= 2, every_s=0)
         shop.refused.clear()
         view = await node_.end(started.id)
     assert (view.status, output(view)) == ("completed", [0, 1, 2, 3, 4, 5])

@@ -92,12 +92,9 @@ async def test_a_person_counts_once_whatever_login_they_come_by() -> None:
         id = await waiting(it, asks(needed=2))
         for _ in range(2):
             await send(it, id, NAME, YES, ANN, key="once")
-        for who, text in (
-            (ANN, f"{ANN.subject} has decided already$"),
-            (ANN_AT_HOME, "already, as token:4f1c"),
-        ):
+        for who, named in ((ANN, ANN.subject), (ANN_AT_HOME, "token:4f1c")):
             for decision in (YES, NO):
-                with pytest.raises(Conflict, match=text.replace("(", r"\(").replace(")", r"\)")):
+                with pytest.raises(Conflict, check=transcribed(named)):
                     await send(it, id, NAME, decision, who, key=f"{who.subject} {decision}")
         assert waits(it, id) == [NAME]
         await send(it, id, NAME, YES, BOB)
@@ -167,7 +164,7 @@ async def test_comments_of_those_who_have_agreed_are_bounded_and_the_last_one_al
     async with level2(limits=Limits(signal_bytes_max=1000)) as it:
         id = await waiting(it, asks(needed=3))
         await send(it, id, NAME, {**YES, "comment": "x" * 800}, ANN)
-        with pytest.raises(Overloaded, match="bytes of decisions that wait for others"):
+        with pytest.raises(Overloaded, check=transcribed()):
             await send(it, id, NAME, {**YES, "comment": "x" * 800}, BOB)
         await send(it, id, NAME, YES, BOB)
         await send(it, id, NAME, {**YES, "comment": "x" * 800}, EVE)
@@ -177,7 +174,7 @@ async def test_comments_of_those_who_have_agreed_are_bounded_and_the_last_one_al
 async def test_approvers_are_those_who_count() -> None:
     async with level2() as it:
         id = await waiting(it, asks(needed=2, approvers=["ann", "group:finance"]))
-        with refused("not_an_approver", "that is for ann, group:finance"):
+        with refused("not_an_approver", transcribed("ann, group:finance")):
             await send(it, id, NAME, YES, EVE)
         await send(it, id, NAME, YES, BOB)
         await send(it, id, NAME, YES, ANN)
@@ -224,7 +221,7 @@ async def test_whoever_started_it_does_not_decide(is_early: bool) -> None:
         payload = asks(first=is_early, not_starter=True)
         id = await waiting(it, payload, "go" if is_early else NAME, by=ANN)
         for who in (ANN, ANN_AT_HOME):
-            with refused("not_an_approver", f"{who.subject.partition(' ')[0]}.* has started the execution"):
+            with refused("not_an_approver", transcribed(who.subject.partition(" ")[0])):
                 await send(it, id, NAME, YES, who)
         await send(it, id, NAME, YES, EVE)
         if is_early:
@@ -236,19 +233,17 @@ async def test_whoever_started_it_does_not_decide(is_early: bool) -> None:
 async def test_who_may_make_tokens_is_decided_about_from_outside_the_cluster() -> None:
     async with level2() as it:
         id = await waiting(it, asks(not_starter=True), by=ROOT)
-        with refused(
-            "not_an_approver", "only logins from outside the cluster decide, by OpenID Connect or a client"
-        ):
+        with refused("not_an_approver", transcribed("OpenID Connect")):
             await send(it, id, NAME, YES, ANN)
         await send(it, id, NAME, YES, BOB)
         assert output(await it.end(id))["by"] == BOB.subject
         with acting_as(ROOT):
             fork = await it.engine.operate(id, Fork("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
-        with refused("not_an_approver", "only logins from outside the cluster decide"):
+        with refused("not_an_approver", transcribed()):
             await send(it, fork.id, NAME, YES, ANN)
         id = await waiting(it, asks(not_starter=True), by=SUE)
-        with refused("not_an_approver", "jwt:sue has started the execution: somebody else decides"):
+        with refused("not_an_approver", transcribed("jwt:sue")):
             await send(it, id, NAME, YES, SUE)
 
 
@@ -258,7 +253,7 @@ async def test_an_admin_for_an_hour_may_make_tokens_too() -> None:
         grant = Grant("ann", "admin", until_s, "", 0.0, "local:root")
         await it.engine.propose(PutGrant("default", "g1", grant))
         id = await waiting(it, asks(not_starter=True), by=ANN)
-        with refused("not_an_approver", "only logins from outside the cluster decide"):
+        with refused("not_an_approver", transcribed()):
             await send(it, id, NAME, YES, EVE)
         await send(it, id, NAME, YES, BOB)
         assert output(await it.end(id))["by"] == BOB.subject
@@ -278,7 +273,7 @@ async def test_who_forked_it_or_started_what_it_is_a_part_of_does_not_decide() -
         parent = await it.start({"nodes": [node("ask", "sub_workflow", workflow_id="ask")]}, by=ANN)
         await until(lambda: any(waits(it, id) for id in it.engine.replica.state.executions))
         [child] = [id for id in it.engine.replica.state.executions if waits(it, id)]
-        with refused("not_an_approver", "has started the execution"):
+        with refused("not_an_approver", transcribed()):
             await send(it, child, NAME, YES, ANN)
         await send(it, child, NAME, YES, EVE)
         assert (await it.end(parent.id)).status == "completed"
@@ -286,7 +281,7 @@ async def test_who_forked_it_or_started_what_it_is_a_part_of_does_not_decide() -
             fork = await it.engine.operate(child, Fork("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
         for who in (ANN, EVE):
-            with refused("not_an_approver", "has started the execution"):
+            with refused("not_an_approver", transcribed()):
                 await send(it, fork.id, NAME, YES, who)
         await send(it, fork.id, NAME, YES, BOB)
         assert output(await it.end(fork.id))["by"] == BOB.subject
@@ -322,7 +317,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
         await until(lambda: waits(it, id) == ["go"])
         await send(it, id, "go", None, EVE)
         await until(lambda: waits(it, id) == [NAME])
-        with refused("not_an_approver", "local:eve has started the execution"):
+        with refused("not_an_approver", transcribed("local:eve")):
             await send(it, id, NAME, YES, EVE)
         await send(it, id, NAME, YES, SUE)
         assert results(await it.end(id))["end"] == [BOB.subject, SUE.subject]
@@ -330,12 +325,10 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
 
 async def test_a_link_decides_nothing_there_and_says_so() -> None:
     async with level2() as it:
-        for data, why in (({"needed": 2}, "several people"), ({"not_starter": True}, "who has started")):
+        for data in ({"needed": 2}, {"not_starter": True}):
             for is_early in (False, True):
                 id = await waiting(it, asks(first=is_early, **data), "go" if is_early else NAME)
-                with refused(
-                    "not_an_approver", f"takes the login of whoever decides, and a link has none: {why}"
-                ):
+                with refused("not_an_approver", transcribed()):
                     await send(it, id, NAME, YES, LINK)
                 assert (await FindLinked(id, NAME).answer(it.engine)).takes == "login"
         id = await waiting(it, asks(needed=1, not_starter=False))

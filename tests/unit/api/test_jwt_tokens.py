@@ -248,9 +248,7 @@ async def test_a_clock_that_is_off_is_told_as_that(issuer: Issuer, claim: str) -
     issuer.ahead_s = -25.0
     await issuer.tokens(token(**{claim: issued}))
     issuer.ahead_s = -40.0
-    with pytest.raises(
-        Unauthenticated, match=r"valid from (39|40|41) s in the future: is the clock of this node"
-    ):
+    with pytest.raises(Unauthenticated, match=r"\b(39|40|41)\b", check=transcribed()):
         await issuer.tokens(token(**{claim: issued}, sub="ben"))
 
 

@@ -50,8 +50,7 @@ async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
     node = SimpleNamespace(payloads=SimpleNamespace(look=look))
     call: Any = SimpleNamespace(ask=ask, node=node, parameters={"id": "e", "signal": "boss", "token": "t"})
     if is_browser:
-        fault = "is not kept any more, and has to be chosen again"
-        assert await answering.answer(call, view) == (["new"], {"old": fault})
+        assert await answering.answer(call, view) == (["new"], {"old": transcribed()})
     else:
         with pytest.raises(ApiError, check=transcribed("old")):
             await answering.answer(call, view)

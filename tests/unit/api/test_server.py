@@ -24,6 +24,7 @@ from node.api.origins import origin_of
 from node.api.server import READ_AT_ONCE_BYTES_MAX, ApiSettings
 from tests.api_server import HOLD, Served, serve
 from tests.embedded_node import Tenant
+from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S, until
 
 NUMBER = {"wait_s": 60, "workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
@@ -415,7 +416,10 @@ async def test_an_open_api_answers_to_the_name_of_its_public_url_and_to_no_other
     ],
 )
 def test_a_public_url_is_the_root_of_a_server(url: str) -> None:
-    with pytest.raises(ValueError, match=r"https://flows\.example\.org|root of its address|[Pp]ort"):
+    # Python itself rejects a port that is not a number, so that message has no transcript.
+    with pytest.raises(
+        ValueError, check=(lambda error: "Port" in str(error)) if url == "https://x:y" else transcribed()
+    ):
         origin_of(url)
 
 

@@ -11,10 +11,9 @@ import zipfile
 import pytest
 
 from node.bundles import file_limits
-from node.bundles.file import FORMAT, BundleInvalid, packed, unpacked
+from node.bundles.file import BundleInvalid, packed, unpacked
 from node.bundles.reading import ReadingOfBundle
 from node.bundles.texts import checksum_of
-from node.coordinator.state.levels import LEVEL
 from node.errors import TooLarge
 from tests.transcripts import transcribed
 from tests.unit.bundles.files import changed, eventful, unzipped, zip_of
@@ -108,74 +107,70 @@ def nested(depth):
 
 
 REFUSED = {
-    "it is empty": lambda data: b"",
-    "this is no bundle, which is a ZIP": lambda data: b'{"nodes": []}',
-    "pointer of Git LFS": lambda data: b"version https://git-lfs.github.com/spec/v1\n",
+    "empty": lambda data: b"",
+    "plain JSON": lambda data: b'{"nodes": []}',
+    "Git LFS pointer": lambda data: b"version https://git-lfs.github.com/spec/v1\n",
     "gzip file": gzip.compress,
     "saved as text": lambda data: data.decode("latin-1").encode("utf-16"),
-    "cut short or damaged": lambda data: data[:-30],
-    "versions.json in it is damaged": lambda data: data[:60] + b"\0\0" + data[62:],
-    "events.json in it is damaged": lambda data: in_directory(data, 24, struct.pack("<I", 5)),
-    "has a password": lambda data: in_directory(data, 8, b"\1"),
-    "compressed by bzip2": lambda data: zip_of(unzipped(data), zipfile.ZIP_BZIP2),
-    "it has no versions.json; unzip it, and give 'incident.tnx'": lambda data: zip_of({"incident.tnx": data}),
-    "the files of 2 bundles": lambda data: zip_of({"a/versions.json": "", "b/versions.json": ""}),
-    "'b.json' beside the bundle's folder": lambda data: zip_of({"a/versions.json": "", "b.json": ""}),
-    "'steps.py', which no bundle has": with_files(**{"steps.py": "import os"}),
-    r"'\x1b[2J', which no bundle has": with_files(**{"\x1b[2J": ""}),
-    "'../events.json', whose name leads out": with_files(**{"../events.json": ""}),
-    "'/events.json', whose name leads out": with_files(**{"/events.json": ""}),
-    "'events.json' twice": twice,
-    "nothing in it refers to its file definitions/7.json": with_files(**{"definitions/7.json": "{}"}),
-    "lacks the file 'events.json'": without("events.json"),
-    "lacks the file 'children/2/recording.json'": in_versions(children=10**9),
-    "events.json, line 2: this is no JSON": with_files(**{"events.json": "[\n,]"}),
-    "definition.json: this is no JSON": with_files(**{"definition.json": "{"}),
-    "events.json is not UTF-8": with_files(**{"events.json": b'["\xfc"]'}),
-    "logs.json: Expected `object`": with_files(**{"logs.json": "[]"}),
-    "has no number of a `format`": in_versions(format="1"),
-    f"by release 9.0 in format 9, and this release opens formats up to {FORMAT}: upgrade": lambda data: (
-        zip_of({"versions.json": '{"format": 9, "release": "9.0"}', "other.bin": ""})
+    "truncated": lambda data: data[:-30],
+    "damaged versions.json": lambda data: data[:60] + b"\0\0" + data[62:],
+    "wrong size of events.json": lambda data: in_directory(data, 24, struct.pack("<I", 5)),
+    "password": lambda data: in_directory(data, 8, b"\1"),
+    "bzip2": lambda data: zip_of(unzipped(data), zipfile.ZIP_BZIP2),
+    "zipped twice": lambda data: zip_of({"incident.tnx": data}),
+    "two bundles": lambda data: zip_of({"a/versions.json": "", "b/versions.json": ""}),
+    "file outside the folder": lambda data: zip_of({"a/versions.json": "", "b.json": ""}),
+    "unknown file": with_files(**{"steps.py": "import os"}),
+    "escape sequence in a name": with_files(**{"\x1b[2J": ""}),
+    "path to the parent": with_files(**{"../events.json": ""}),
+    "absolute path": with_files(**{"/events.json": ""}),
+    "duplicate file": twice,
+    "unused definition": with_files(**{"definitions/7.json": "{}"}),
+    "missing events": without("events.json"),
+    "missing child": in_versions(children=10**9),
+    "invalid JSON in events": with_files(**{"events.json": "[\n,]"}),
+    "invalid JSON in the definition": with_files(**{"definition.json": "{"}),
+    "invalid UTF-8": with_files(**{"events.json": b'["\xfc"]'}),
+    "logs of the wrong type": with_files(**{"logs.json": "[]"}),
+    "format as a string": in_versions(format="1"),
+    "later format": lambda data: zip_of(
+        {"versions.json": '{"format": 9, "release": "9.0"}', "other.bin": ""}
     ),
-    f"feature level 99, and this release speaks levels up to {LEVEL}: upgrade": in_versions(feature_level=99),
-    "feature level 98": with_move(**{"is": "RulesChanged", "rules": {"level": 98}}),
-    "at record: a field 'slice' is not known; somebody has changed this file": in_record(slice=1),
-    "'slice' is not known; it was made by release 0.19.0: if that is later than this one, upgrade": of_later,
-    "at moves[1]: 'Teleported' is not known": with_move(**{"is": "Teleported"}),
-    "a setting 'shell' is not known": in_file(
+    "later feature level": in_versions(feature_level=99),
+    "later feature level in a move": with_move(**{"is": "RulesChanged", "rules": {"level": 98}}),
+    "unknown field": in_record(slice=1),
+    "unknown field from another release": of_later,
+    "unknown move": with_move(**{"is": "Teleported"}),
+    "unknown setting": in_file(
         "versions.json", lambda versions: versions["language"]["settings"].update(shell=True)
     ),
-    "at record.number: a whole number is expected, and this is a text": in_record(number="1"),
-    "at record.context: $pickle is no kind of value": in_record(context={"$pickle": "gAQ="}),
-    "at moves[1]: count is missing": with_move(**{"is": "AsTold"}),
-    "more than 4 of $encoded": in_record(context=json.loads('{"$encoded":' * 5 + "1" + "}" * 5)),
-    "too large to convert to float": in_record(created_at={"$whole": "9" * 400}),
-    "recording.json: can't serialize": with_answer({"$whole": "9" * 30}),
-    "recording.json: Encoding objects": with_answer({"$int64": 1}),
-    "beyond 64 bits": in_record(context=10**30),
-    "its record is of another execution": in_record(id="other"),
-    "at `$.execution`": in_versions(execution="1; touch a"),
-    "is of the wrong execution": in_versions(execution="other"),
-    "value too deeply nested (limit: 250 levels)": nested(251),
-    "nested more deeply than any value may be": nested(100_000),
-    "more than the 10485760 bytes that a workflow may have": with_files(
-        **{"definition.json": b'"' + b"a" * 10 * MIB + b'"'}
-    ),
-    "counts reports that its events lack": with_move(**{"is": "AsTold", "count": 10**12}),
-    "its recording counts reports": in_record(told=10**12),
-    "begins twice": with_move(**{"is": "Begun", "rules": {"level": 15}}),
-    "(events_max)": many_steps,
-    "its history would have more than": long_names,
-    "(unpacked_bytes_max)": lambda data: in_directory(data, 24, struct.pack("<I", 257 * MIB)),
-    "(files_max)": lambda data: (
-        bytes(9 * MIB) + struct.pack("<4s4H2IH", b"PK\5\6", 0, 0, 1, 1, 9 * MIB, 0, 0)
-    ),
+    "field of the wrong type": in_record(number="1"),
+    "unknown kind of value": in_record(context={"$pickle": "gAQ="}),
+    "missing field": with_move(**{"is": "AsTold"}),
+    "nested encodings": in_record(context=json.loads('{"$encoded":' * 5 + "1" + "}" * 5)),
+    "huge time": in_record(created_at={"$whole": "9" * 400}),
+    "huge integer in a result": with_answer({"$whole": "9" * 30}),
+    "int64 in a result": with_answer({"$int64": 1}),
+    "huge integer in the context": in_record(context=10**30),
+    "record of another execution": in_record(id="other"),
+    "invalid execution id": in_versions(execution="1; touch a"),
+    "manifest of another execution": in_versions(execution="other"),
+    "251 levels": nested(251),
+    "100,000 levels": nested(100_000),
+    "large definition": with_files(**{"definition.json": b'"' + b"a" * 10 * MIB + b'"'}),
+    "report count of a move": with_move(**{"is": "AsTold", "count": 10**12}),
+    "report count of the record": in_record(told=10**12),
+    "two starts": with_move(**{"is": "Begun", "rules": {"level": 15}}),
+    "events_max": many_steps,
+    "large history": long_names,
+    "unpacked_bytes_max": lambda data: in_directory(data, 24, struct.pack("<I", 257 * MIB)),
+    "files_max": lambda data: bytes(9 * MIB) + struct.pack("<4s4H2IH", b"PK\5\6", 0, 0, 1, 1, 9 * MIB, 0, 0),
 }
 
 
-@pytest.mark.parametrize("said", REFUSED)
-def test_it_is_refused_with_its_reason(data, said):
-    assert said in reason(REFUSED[said](data))
+@pytest.mark.parametrize("fault", REFUSED)
+def test_it_is_refused_with_its_reason(data, fault):
+    assert reason(REFUSED[fault](data)) == transcribed()
 
 
 def peak_of(action):
@@ -191,7 +186,7 @@ def test_a_zip_that_understates_its_size_is_not_unpacked(data):
     del files["events.json"]
     bomb = in_directory(zip_of(files | {"events.json": b" " * 40 * MIB}), 24, struct.pack("<I", 100))
     said, peak = peak_of(lambda: reason(bomb))
-    assert "events.json in it is damaged" in said
+    assert said == transcribed("events.json")
     assert peak < 8 * MIB
 
 

@@ -10,6 +10,7 @@ import pytest
 from cli.autoscaler import Autoscaler, Moves, moves
 from cli.fleets import CommandFleet
 from node.worker.scaling import Bounds
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal.client import Unreachable
 from thaiyyal.cluster import Member
@@ -134,7 +135,7 @@ async def test_while_nobody_answers_nothing_changes_and_that_is_told_once(
     cluster.is_there = True
     await scale.look(cluster, 9.0)  # type: ignore[arg-type]
     assert fleet.count == 1, "what was before the silence does not count"
-    assert capsys.readouterr().out.count("nothing changes") == 1
+    assert capsys.readouterr().out.splitlines() == [transcribed()]
 
 
 async def test_a_command_is_told_the_number_and_who_is_drained_and_is_run_again_when_it_fails(
@@ -158,10 +159,10 @@ async def test_a_command_is_told_the_number_and_who_is_drained_and_is_run_again_
 
 async def test_options_that_do_not_fit_are_refused(command: Command) -> None:
     for arguments, text in (
-        (("--min", "3", "--max", "2"), "--min 3 is more than --max 2"),
-        (("--exec", "true", "--", "--load", "x"), "not for --exec"),
-        (("--grow-after", "soon"), "is not a time"),
+        (("--min", "3", "--max", "2"), transcribed("--min 3", "--max 2")),
+        (("--exec", "true", "--", "--load", "x"), transcribed("--exec")),
+        (("--grow-after", "soon"), transcribed("soon")),
     ):
         result = await command("autoscale", *arguments)
         assert result.status == 2
-        assert text in result.err
+        assert result.err == text

@@ -9,11 +9,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import click
 import pytest
 
-from cli.agreements import moment_text
+from cli.agreements import moment_text, tell_waits
 from cli.commands import load, names
 from tests.decisions_rig import Deciding, deciding, token
 from tests.scenario.level2.test_decisions import waits
@@ -108,7 +109,7 @@ async def test_what_is_refused_or_taken_back_is_not_done(asked_by: As, file: str
     status, _, err = await asked_by("art/authors", "decisions", "agree", request)
     assert (status, err) == (4, transcribed())
     status, _, err = await asked_by("art/authors", "decisions", "wait", request, "--timeout", "0.01")
-    assert (status, f"{request} still waits" in err) == (7, True)
+    assert (status, err) == (7, transcribed(request))
     status, _, err = await asked_by("fay/finance", "decisions", "refuse", request, "--comment", "too much")
     assert (status, err) == (0, f"{request}: refused by jwt:fay: too much\n")
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 1
@@ -216,14 +217,23 @@ def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
     assert lacking == {name.strip() for name in NEVER_HELD.split(",")}, "give it `held_options`"
 
 
+async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.Future[Result]:
+    """Start a command, and return once it has printed that `count` change requests wait.
+
+    The command prints nothing about a request that is decided before its first poll.
+    """
+    with patch("cli.held.tell_waits", wraps=tell_waits) as announcements:
+        running = asyncio.ensure_future(command)
+        await until(lambda: announcements.call_count >= count or running.done())
+    assert not running.done(), running.result()
+    return running
+
+
 async def while_fay(node: Deciding, verb: str, command: Awaitable[Result], count: int = 1) -> Result:
     """What a command ends with, when Fay decides so many calls that wait together."""
-    running = asyncio.ensure_future(command)
     async with node.client("fay", "finance") as fay, asyncio.timeout(20):
-        while len(calls := (await fay.decisions.list())[0]) < count:
-            assert not running.done(), running.result()
-            await asyncio.sleep(0.02)
-        for each in calls:
+        running = await start_waiting(command, count)
+        for each in (await fay.decisions.list())[0]:
             await getattr(fay.decisions, verb)(each.id, comment="so\x1b[2J")
     return await running
 
@@ -251,7 +261,7 @@ async def test_several_changes_wait_together(node: Deciding, asked_by: As) -> No
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow_id="payout")).id for _ in range(2)]
     status, _, err = await while_fay(node, "refuse", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
-    assert (status, "2 of 2 were not done" in err) == (1, True)
+    assert (status, err.splitlines()[-1]) == (1, transcribed("2"))
     status, out, _ = await while_fay(node, "agree", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
     assert (status, [line.split()[0] for line in out.splitlines()]) == (0, ids)
 
@@ -357,24 +367,26 @@ async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> 
     async def why(who: str, *question: str) -> str:
         return (await asked_by(who, "access", "why", *question)).out
 
-    assert await why("art/authors", "workflows:write", "payout") == (
-        "when another agrees: rule payouts (1 of finance). Permitted by: role author in default\n"
+    assert await why("art/authors", "workflows:write", "payout") == transcribed(
+        "payouts", "1 of finance", "author", "default"
     )
-    assert await why("root/admins", "executions:read") == "yes. Permitted by: role admin in default\n"
+    assert await why("root/admins", "executions:read") == transcribed("yes", "admin", "default")
     assert await why("sue/support", "executions:read") == transcribed("no:", "guest", "default")
     given = await asked_by(
         "root/admins", "access", "ask", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
     )
     [grant] = json.loads((await asked_by("root/admins", "access", "grants", "--json")).out)
     id, end = grant["id"], moment_text(grant["until"])
-    assert given.err == f"sue is author until {end}: grant {id}\n"
+    assert given.err.replace(id, "<grant>") == transcribed("sue", "author", end, "<grant>")
     assert f"\t{end}\t" in (await asked_by("root/admins", "access", "grants")).out
-    assert (await why("sue/support", "workflows:write", "payout")).endswith(
-        f"Permitted by: role author in default, grant {id} until {end}\n"
+    permitted = await why("sue/support", "workflows:write", "payout")
+    assert permitted.replace(id, "<grant>") == transcribed("author", "default", "<grant>", end)
+    status, _, err = await asked_by("root/admins", "access", "revoke", id)
+    assert (status, err.replace(id, "<grant>")) == (0, transcribed("<grant>"))
+    assert await why("sue/support", "workflows:write", "payout") == transcribed("no:")
+    assert (await asked_by("root/admins", "access", "why", "sue", "look")).err == transcribed(
+        "--role", "--group"
     )
-    assert (await asked_by("root/admins", "access", "revoke", id))[::2] == (0, f"{id} is over\n")
-    assert (await why("sue/support", "workflows:write", "payout")).startswith("no: ")
-    assert "--role and --group" in (await asked_by("root/admins", "access", "why", "sue", "look")).err
 
 
 async def test_who_agrees_to_a_role_sees_for_how_long_and_for_what(asked_by: As) -> None:
@@ -420,10 +432,8 @@ async def test_who_agrees_to_what_was_urgent_sees_what_it_has_changed(
 
 
 async def test_a_wait_goes_on_when_one_more_rule_asks(node: Deciding, asked_by: As, file: str) -> None:
-    running = asyncio.ensure_future(asked_by("art/authors", "workflows", "register", file, "--wait"))
     async with node.client("fay", "finance") as fay, node.client("bob", "board") as bob, asyncio.timeout(20):
-        while not (await fay.decisions.list())[0]:
-            await asyncio.sleep(0.02)
+        running = await start_waiting(asked_by("art/authors", "workflows", "register", file, "--wait"))
         await put_rule(node, 'principal, action == Action::"workflows:write", resource', "1 of board")
         assert (await fay.decisions.agree("rq-1")).waits_for == ("1 of board",)
         assert (await bob.decisions.agree("rq-1")).status == "done"

@@ -10,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from cli.commands.why import SECTION
+from tests.transcripts import transcribed
+
 ROOT = Path(__file__).parents[3]
 NOTES = '''"""Notes on executions. They are for people."""
 
 import click
 
-SECTION = "Look at executions"
+SECTION = <section>
 
 
 @click.command()
@@ -45,9 +48,10 @@ def run(place: Path, *arguments: str, **variables: str) -> subprocess.CompletedP
 
 @pytest.mark.parametrize("packed", [False, True], ids=["folder", "zip"])
 def test_a_file_that_is_added_is_a_command(copy: Path, packed: bool) -> None:
-    (copy / "cli" / "commands" / "release_notes.py").write_text(NOTES)
+    (copy / "cli" / "commands" / "release_notes.py").write_text(NOTES.replace("<section>", repr(SECTION)))
     place = Path(shutil.make_archive(str(copy / "packed"), "zip", copy, "cli")) if packed else copy
-    section = run(place, "--help").stdout.partition("Look at executions:\n")[2].partition("\n\n")[0]
+    [section] = [each for each in run(place, "--help").stdout.split("\n\n") if "\n  release-notes " in each]
+    assert section.splitlines()[0] == f"{SECTION}:"
     assert section.splitlines()[-1].split(maxsplit=1) == ["release-notes", "Notes on executions."]
     assert run(place, "release-notes").stdout == "noted\n"
     assert "They are for people." in run(place, "release-notes", "--help").stdout
@@ -63,8 +67,8 @@ def test_a_command_that_is_taken_away_leaves_no_trace(copy: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "argument", "lacks"),
     [
-        ("", "--help", "a docstring"),
-        ('"""Notes."""\nSECTION = "Others"', "--help", "a line `SECTION = …` with one of 'Run nodes', 'Run"),
+        ("", "--help", "docstring"),
+        ('"""Notes."""\nSECTION = "Others"', "--help", "SECTION"),
         ('"""Notes."""', "notes", "`command`"),
     ],
 )
@@ -72,7 +76,7 @@ def test_a_file_that_lacks_something_is_named(copy: Path, text: str, argument: s
     (copy / "cli" / "commands" / "notes.py").write_text(text)
     refused = run(copy, argument)
     assert refused.returncode == 1
-    assert f"Error: cli/commands/notes.py lacks {lacks}" in refused.stderr
+    assert refused.stderr == transcribed("cli/commands/notes.py", lacks)
 
 
 def test_help_and_completion_load_no_command() -> None:

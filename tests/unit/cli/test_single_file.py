@@ -92,7 +92,7 @@ def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path
     assert owners.why_not_own(Path("/usr/bin/env"), may_be_in_tmp=False) == ""
     packages.prepare(tmp_path / "own", tmp_path / "gone", command=None)
     done = subprocess.run([tmp_path / "own/bin/python"], capture_output=True, text=True)
-    assert (done.returncode, "Run the single file once" in done.stderr) == (5, True)
+    assert (done.returncode, done.stderr) == (5, transcribed())
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,9 @@ def test_packages_of_another_python_are_named_until_they_are_installed_again(tmp
     for name in ("pandas-2.2.0", "numpy-2.0.1"):
         (old / f"{name}.dist-info").mkdir(parents=True)
     (old / "pandas-2.2.0.dist-info/REQUESTED").touch()
-    assert "./file python -m pip install pandas==2.2.0; or remove" in packages.left_behind(tmp_path, "./file")
+    assert packages.left_behind(tmp_path, "./file").replace(packages.PYTHON, "<python>") == transcribed(
+        "./file python -m pip install pandas==2.2.0"
+    )
     (tmp_path / "lib" / packages.PYTHON / "site-packages/pandas-2.3.0.dist-info").mkdir(parents=True)
     assert packages.left_behind(tmp_path, "./file") == ""
 

@@ -43,8 +43,11 @@ async def test_the_help_shows_every_option_once_in_its_section(command: Command)
     assert sorted(option for options in shown.values() for option in options) == sorted(
         ["-h", *(option.opts[0] for option in start_settings.params)]
     )
-    assert shown["The node"][:-1] == ["--config", "--data-dir", "--api", "--public-url", "--drain-time"]
-    assert "--join" in shown["The cluster"]
+    node, cluster = (
+        next(title for title in shown if each in shown[title]) for each in ("--config", "--join")
+    )
+    assert (node, cluster) == (transcribed(), transcribed())
+    assert shown[node][:-1] == ["--config", "--data-dir", "--api", "--public-url", "--drain-time"]
 
 
 async def test_without_options_a_node_is_alone_on_loopback(

@@ -200,8 +200,7 @@ async def test_without_a_majority_a_voter_says_how_many_are_needed(three: Rig) -
     await until(lambda: not left.leads)
     view = await left.control.view()
     assert (view.leader_id, view.voters, view.voters_live) == (None, 3, 1)
-    assert f"{left.name} sees 1 of 3 voters, itself included, and 2 are needed" in view.next
-    assert "no leader for" in view.next
+    assert view.next == transcribed(left.name, 1, 3, 2)
     assert f"({', '.join(sorted(names[1:]))})" in view.next
     assert (view.losses_survived, view.members_up, view.tasks_queued) == (-1, 1, None)
     seen = {m.id: m for m in await left.control.members()}

@@ -566,7 +566,7 @@ async def test_why_is_asked_of_the_leader_and_without_one_says_so(rig: Rig) -> N
     assert [reason.code for reason in why.reasons] == ["signal"]
     assert why == msgspec.structs.replace(await rig.leader.coordinator.why(asking.id), reasons=why.reasons)
     rig.watch.set(None, 2)
-    with pytest.raises(Unavailable, match="no leader"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await rig.engine.ask(ExplainExecution(asking.id))
 
 

@@ -58,7 +58,7 @@ class GetUnsaid(Question[list[Unsaid]], frozen=True):
 
 @pytest.mark.parametrize("pair", [(GetKv, GetNote), (Bare, Tagged), (Tagged, Bare)])
 def test_two_questions_that_cannot_be_told_apart_are_refused_by_name(pair: Any) -> None:
-    with pytest.raises(ValueError, match=rf"\.{pair[0].__name__} and .*\.{pair[1].__name__} are both"):
+    with pytest.raises(ValueError, check=transcribed(*(f".{each.__name__}" for each in pair))):
         by_method(pair)
 
 

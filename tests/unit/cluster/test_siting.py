@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from node.errors import Conflict
 from node.sites import Site
 from tests.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import until
 
 SITES = {
     "us1": Site("us", home="eu"),
@@ -35,9 +34,12 @@ async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_lea
         await until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
         await until(lambda: founder.coordinator.state.regions.home.region == "eu")
         asked = rig.nodes["us2"].control
-        async with asyncio.timeout(DEADLINE_S):
-            while not (outlook := await asked.regions()) or not outlook.survives:
-                await asyncio.sleep(0.01)
+
+        async def surviving_outlook():
+            outlook = await asked.regions()
+            return outlook and outlook.survives and outlook
+
+        outlook = await until(surviving_outlook, every_s=0.01)
         assert (outlook.home, outlook.home_reason, outlook.missing) == ("eu", transcribed("--home"), [])
         assert (await asked.view()).voters_wanted == 5
 

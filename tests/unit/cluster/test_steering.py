@@ -37,8 +37,7 @@ async def test_a_leader_with_a_full_disk_gives_way_to_a_voter_with_room(three: R
         members = await leader.control.members()
         return any(member.id == full.name and "disk is full" in member.detail for member in members)
 
-    while not await is_known():
-        await asyncio.sleep(0.02)
+    await until(is_known, every_s=0.02)
     leader.coordinator.has_no_room = "disk is full"
     await until(lambda: heir.raft.is_leader)
 

@@ -21,6 +21,7 @@ from node.features.rules.state import PutRules
 from node.identity.master_keys import MasterKeys
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import MemoryLog, running
+from tests.waiting import until
 
 OLD, NEW = b"o" * 32, b"n" * 32
 
@@ -128,8 +129,7 @@ async def test_a_dead_leader_is_not_waited_for_when_there_is_another(cluster: Cl
     cluster.watch.set("dead", 2)
     async with asyncio.timeout(4):
         sealing = asyncio.create_task(cluster.node(OLD).sealer_for_new("shop"))
-        while not cluster.wire.asked:
-            await asyncio.sleep(0)
+        await until(lambda: cluster.wire.asked, every_s=0)
         cluster.watch.set("leader", 3)
         assert await sealing is not None
 
@@ -162,7 +162,7 @@ async def test_a_rotation_that_was_broken_off_goes_on(cluster: Cluster) -> None:
     newest = cluster.node(NEW)
     await newest.catch_up("b")
     assert newest.secrets("b", ["TOKEN"]) == {"TOKEN": "secret of b"}
-    with pytest.raises(KeyMissing, match="add that key to the node's keys"):
+    with pytest.raises(KeyMissing, check=transcribed()):
         cluster.leader.secrets("b", ["TOKEN"])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 
 import msgspec
 import pytest
@@ -273,7 +274,7 @@ async def test_a_failing_sink_opens_the_breaker_and_what_follows_is_held_without
         assert rig.engine.count_without_next_step() == 0
         (reason,) = (await rig.engine.why(late.id)).reasons
         assert reason.code == "breaker"
-        assert reason.text.startswith("breaker open for host api.example:443, probe in 1m0s (")
+        assert re.sub(r"\b\d+ (?!s\b)", "<n> ", reason.text) == transcribed("api.example:443", "1m0s")
         assert reason.to_change == f"thaiyyal-node breakers force {reason.detail['breaker']} closed"
         steps = (await rig.engine.get(late.id, steps=True)).steps
         assert (steps[0].status, steps[0].waits_for) == ("waiting", "breaker")
@@ -281,7 +282,8 @@ async def test_a_failing_sink_opens_the_breaker_and_what_follows_is_held_without
         assert "step_held_by_breaker" in events
         (view,) = await engine_of(rig.engine).ask(ListBreakers())
         assert (view.state, view.destination, view.step_type) == ("open", "api.example:443", "http")
-        assert (view.reason.endswith("calls failed within 30 s"), view.parked >= 1) == (True, True)
+        assert re.sub(r"\b\d+ (?!s\b)", "<n> ", view.reason) == transcribed("30 s")
+        assert view.parked >= 1
 
 
 def msgspec_settings(*, open_s):

@@ -28,6 +28,7 @@ from raft import errors as raft_errors
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
 from tests.unit.coordinator.rig import MemoryLog, encode, raise_level, running, settle
+from tests.waiting import until
 from workflow import codec
 
 ONE = chain(1)
@@ -686,14 +687,12 @@ async def test_a_full_disk_refuses_starts_serves_reads_and_recovers(tmp_path, mo
 
         monkeypatch.setattr(rig.engine.stores, "_write_job", write)
         second = await rig.run()
-        while rig.engine.stores.problem is None:
-            await asyncio.sleep(0.005)
+        await until(lambda: rig.engine.stores.problem is not None)
         (refused,) = await rig.engine.start([rig.request()])
         assert isinstance(refused, StorageFull)
         assert (await rig.engine.get(second.id)).status == "completed"
         full = False
-        while rig.engine.stores.problem is not None:
-            await asyncio.sleep(0.005)
+        await until(lambda: rig.engine.stores.problem is None)
         third = await rig.run()
         await asyncio.sleep(0.05)
         assert {item.id for item in (await rig.engine.list()).items} == {first.id, second.id, third.id}

@@ -412,8 +412,7 @@ async def test_the_copier_waits_out_a_silent_source_and_keeps_to_its_rate(tmp_pa
             await asyncio.sleep(0)
             stores.install(index, [data])
             found.wake()
-            while stores.gap is not None or len(sleeps) < 7:
-                await asyncio.sleep(0.001)
+            await until(lambda: stores.gap is None and len(sleeps) >= 7, every_s=0.001)
             running_.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await running_

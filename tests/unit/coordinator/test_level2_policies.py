@@ -9,7 +9,7 @@ from node.coordinator.state.state import Execution
 from node.worker.messages import TaskHeartbeat
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped, waits
 from tests.unit.coordinator.rig import running
-from tests.waiting import DEADLINE_S
+from tests.waiting import until
 from workflow.messages import RetryPolicy, StepPolicy
 
 
@@ -41,31 +41,30 @@ async def test_an_execution_that_has_ended_is_not_kept_for_as_long_as_it_could_h
     async with running(tmp_path, {"plan": plan}) as rig:
         ids = {(await rig.run()).id for _ in range(5)}
         await rig.engine.flush()
-        async with asyncio.timeout(DEADLINE_S):  # a store may still write the last one
-            while any(
+
+        def are_freed() -> bool:
+            gc.collect()
+            return not any(
                 type(x) is Execution and x.id in ids and not any(x is other for other in others)
                 for x in gc.get_objects()
-            ):
-                await asyncio.sleep(0.01)
-                gc.collect()
+            )
+
+        await until(are_freed, every_s=0.01)  # A store may still be writing the last one.
 
 
 async def test_a_silent_attempt_is_stopped_and_its_details_go_to_the_next_one(tmp_path):
     plan = one_step(heartbeat_s=0.1, retry=RetryPolicy(max_attempts=2, initial_interval_s=0.001))
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        while not rig.workers.running:
-            await asyncio.sleep(0)
+        await until(lambda: rig.workers.running, every_s=0)
         ((key, frame),) = rig.workers.running.items()
         for _ in range(4):
             rig.engine.leader.dispatching.heard([TaskHeartbeat(*key, b"\x07")])
             await asyncio.sleep(0.05)
         assert rig.workers.cancelled == [], "it was heard"
-        while not rig.workers.cancelled:
-            await asyncio.sleep(0.01)
+        await until(lambda: rig.workers.cancelled)
         rig.workers.finish(frame.task, stopped())
-        while not rig.workers.running:
-            await asyncio.sleep(0.01)
+        await until(lambda: rig.workers.running)
         (again,) = rig.workers.running.values()
         assert again.task.heartbeat == b"\x07"
         history = await rig.engine.history(view.id)
@@ -76,11 +75,9 @@ async def test_a_silent_attempt_is_stopped_in_time_beside_one_that_may_be_silent
     plans = {"patient": one_step(heartbeat_s=3600.0), "hasty": one_step(heartbeat_s=0.1)}
     async with running(tmp_path, plans, behave=lambda task: None) as rig, asyncio.timeout(10):
         await rig.engine.start([rig.request("patient")])
-        while not rig.workers.running:
-            await asyncio.sleep(0)
+        await until(lambda: rig.workers.running, every_s=0)
         (view,) = await rig.engine.start([rig.request("hasty")])
-        while not rig.workers.cancelled:
-            await asyncio.sleep(0.01)
+        await until(lambda: rig.workers.cancelled)
         assert rig.workers.cancelled == [(view.id, 0, (), 1)]
 
 

@@ -53,9 +53,7 @@ def test_what_a_cluster_could_be_is_what_all_its_members_speak():
 
 def test_a_version_goes_on_with_levels_up_to_its_own():
     check_spoken(LEVEL)
-    with pytest.raises(
-        LevelUnknown, match=rf"feature level {LEVEL + 1}, and this version speaks levels up to {LEVEL}"
-    ):
+    with pytest.raises(LevelUnknown, check=transcribed(LEVEL + 1, LEVEL)):
         check_spoken(LEVEL + 1)
 
 
@@ -109,7 +107,7 @@ async def raised(tmp_path, log: MemoryLog) -> None:
         assert rig.engine.cluster_level() == LEVEL + 1
         assert not await rig.engine.raise_level()
         _, made = await rig.engine.create_token("any", 60.0, 1)
-        with pytest.raises(RequestInvalid, match="upgrade that node") as refused:
+        with pytest.raises(RequestInvalid, check=transcribed()) as refused:
             await rig.engine.admit(made.hash, member("n2"))
         assert (refused.value.detail_code, refused.value.status) == ("level_too_low", 409)
         await rig.engine.flush()
@@ -119,7 +117,7 @@ async def test_a_version_below_the_level_of_its_store_does_not_start_and_changes
     log = MemoryLog()
     await raised(tmp_path, log)
     before = (tmp_path / "live.db").read_bytes()
-    with pytest.raises(LevelUnknown, match="nothing in it was changed"):
+    with pytest.raises(LevelUnknown, check=transcribed()):
         async with running(tmp_path, {}, log=log):
             pass
     assert (tmp_path / "live.db").read_bytes() == before
@@ -164,9 +162,7 @@ async def test_a_command_that_is_not_known_stops_the_replica_with_its_place_and_
         batch = msgspec.msgpack.decode(c.encode(c.Batch(0.0, 0.0, 1 << 40, [])))
         batch[-1] = [[999, "from the future"]]
         known = c.encode(c.Batch(0.0, 0.0, (1 << 40) + 1, [c.SetNamedClient("a", b"2")]))
-        with pytest.raises(
-            CommandUnknown, match=rf"entry {index + 1} of the log .* start the version that wrote it"
-        ):
+        with pytest.raises(CommandUnknown, check=transcribed(index + 1)):
             rig.engine.replica.apply(index + 1, log.term, [known, msgspec.msgpack.encode(batch)])
         await rig.engine.flush()
     async with running(tmp_path, {}, log=log) as rig:

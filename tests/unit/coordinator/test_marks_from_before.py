@@ -91,7 +91,7 @@ async def test_a_version_from_before_runs_as_it_did_without_a_master_key(tmp_pat
         ways = Ways(rig.engine, "default")
         followed = await ways.follow(await ways.current("w"))
         assert (followed.way.classes, warnings_of("w", Marks(), followed)) == ((), [FROM_BEFORE])
-        with pytest.raises(RequestInvalid, match="master key" if name == "health" else "name of a class"):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             await rig.engine.register_workflow(workflow_id="w", payload=raw)
 
 

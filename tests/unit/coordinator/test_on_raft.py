@@ -12,6 +12,7 @@ from node.features import schema
 from raft.driver import Raft
 from tests.unit.coordinator.plans import chain, done, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig
+from tests.waiting import until
 
 TWO = chain(2)
 WAIT = chain(1, effect="wait")
@@ -71,6 +72,5 @@ async def test_many_clients_share_entries(tmp_path):
         views = await asyncio.gather(*[rig.run("two") for _ in range(300)])
         assert {view.status for view in views} == {"completed"}
         assert raft.status().last_index < 150
-        while rig.engine.replica.durable_index() < rig.engine.replica.applied_index:
-            await asyncio.sleep(0.01)
+        await until(lambda: rig.engine.replica.durable_index() >= rig.engine.replica.applied_index)
         assert (await rig.engine.get(views[7].id)).status == "completed"

@@ -436,7 +436,7 @@ async def test_a_frame_that_is_too_big_is_split_and_a_task_that_never_fits_fails
             assert (await cluster.ended(request.execution_id)).status == "completed"
         view = await cluster.ended(big.execution_id)
         assert (view.status, view.error.code) == ("failed", "task_too_large")
-        assert "limit on the way to a worker: 4000" in view.error.message
+        assert "4000" in view.error.message
         assert len(cluster.net.sent(Tasks)) >= 3
 
 

@@ -256,15 +256,14 @@ def test_what_cannot_be_skipped_says_why():
         assert answer.code == "conflict"
         return answer.message
 
-    only = "only a step that waits or has failed is skipped"
-    assert why(1) == transcribed("s1", only)
+    assert why(1) == transcribed("s1")
     assert why(2) == transcribed("s2")
     assert why(3, (7,)) == transcribed("s3", "[7]")
     assert why(4) == transcribed("s4", "s5")
     assert why(5) == transcribed()
     assert why(6) == transcribed()
     m.report(x, 0, done(plan, 0))
-    assert why(0) == transcribed("s0", "done", only)
+    assert why(0) == transcribed("s0", "done")
     m.do(c.Cancel("x", ""))
     assert why(1) == transcribed("x", "(cancelled)")
 

@@ -89,7 +89,7 @@ def test_short_steps_pass_while_a_node_is_kept_and_long_or_unknown_ones_do_not(t
         for name in ("long", "unknown", "short"):
             await cluster.start(name)
         await asyncio.sleep(5)
-        assert cluster.lack(whole).text.endswith("a fills up no further until there is")
+        assert cluster.lack(whole).text == transcribed()
         await asyncio.sleep(300)
 
     steps = {

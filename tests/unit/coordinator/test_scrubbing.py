@@ -86,7 +86,7 @@ async def test_readers_and_a_full_disk_put_it_off_and_say_so(tmp_path, monkeypat
         with monkeypatch.context() as patch:
             full = shutil.disk_usage(tmp_path)._replace(free=1 << 20)
             patch.setattr(shutil, "disk_usage", lambda _: full)
-            with pytest.raises(StorageFull, match="free some space"):
+            with pytest.raises(StorageFull, check=transcribed()):
                 await rig.engine.scrub()
         await rig.engine.scrub()
         assert secrets_in(tmp_path) == kept

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 from collections import Counter
 
@@ -21,6 +20,7 @@ from node.values.policy_keys import keys_or_shared
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, put, spawns, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
+from tests.waiting import until
 from workflow import codec
 from workflow.level2.functions import FUNCTIONS, Row
 from workflow.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
@@ -439,10 +439,10 @@ async def test_flows_are_those_of_the_policy_with_their_weights(tmp_path):
         for _ in range(100):
             [frame] = rig.workers.running.values()
             rig.workers.finish(frame.task, done(plans["heavy"], 0))
-            while frame.task.execution_id in rig.engine.replica.state.executions:
-                await asyncio.sleep(0)
-            while not rig.workers.running:
-                await asyncio.sleep(0)
+            await until(
+                lambda id=frame.task.execution_id: id not in rig.engine.replica.state.executions, every_s=0
+            )
+            await until(lambda: rig.workers.running, every_s=0)
         got = Counter(task.plan_hash for task in rig.workers.seen[1:101])
         assert abs(got[plans["heavy"].hash] - 75) <= 4
 

@@ -19,6 +19,7 @@ from node.coordinator.state.store.stores import Stores
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, put, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
+from tests.waiting import until
 
 
 async def flush(stores: Stores, machine: Machine, index: int) -> None:
@@ -182,8 +183,7 @@ async def test_a_big_entry_in_parts_is_never_split_by_a_flush(tmp_path):
         started = asyncio.ensure_future(
             rig.run(inputs=b"\xc6" + (3_000_000).to_bytes(4, "big") + bytes(3_000_000))
         )
-        while not rig.engine.replica._parts:
-            await asyncio.sleep(0)
+        await until(lambda: rig.engine.replica._parts, every_s=0)
         flushing = asyncio.ensure_future(rig.engine.flush())
         assert (await started).status == "completed"
         await flushing

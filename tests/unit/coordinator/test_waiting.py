@@ -162,8 +162,7 @@ async def test_a_start_that_nobody_waits_for_is_queued_whatever_is_there(tmp_pat
         await asyncio.sleep(1)
         refused = await refused_of(cluster, 60)
         assert 0 < len(refused) < 60
-        with pytest.raises(Overloaded, match="without wait_s it would be accepted"):
-            raise refused[0]
+        assert (refused[0].limit, "wait_s" in refused[0].message) == ("clients_waiting_min", True)
         views = await cluster.coordinator.start([cluster.request("read") for _ in range(500)])
         assert not [view for view in views if isinstance(view, Exception)]
         batch = await cluster.coordinator.start([cluster.request("read") for _ in range(2)], wait_s=0.5)

@@ -149,9 +149,9 @@ async def test_a_retry_says_which_attempt_failed_how_and_when_the_next_is_due(tm
 @pytest.mark.parametrize(
     ("wait", "code", "text"),
     [
-        ({"kind": "timer", "duration_s": 3600.0}, "timer", "a timer until "),
-        ({"kind": "until", "until": 4e9}, "timer", "a timer until 2096-10-02 07:06:40 UTC (wall clock)"),
-        ({"kind": "signal", "name": "go"}, "signal", "waiting for signal go since "),
+        ({"kind": "timer", "duration_s": 3600.0}, "timer", transcribed()),
+        ({"kind": "until", "until": 4e9}, "timer", transcribed("2096-10-02 07:06:40 UTC")),
+        ({"kind": "signal", "name": "go"}, "signal", transcribed("go")),
     ],
 )
 async def test_waits_say_for_what_and_until_when(tmp_path, wait, code, text):
@@ -160,7 +160,7 @@ async def test_waits_say_for_what_and_until_when(tmp_path, wait, code, text):
     async with running(tmp_path, {"plan": plan}, behave=lambda task: waits(plan, 0, kind, **wait)) as rig:
         id = await started(rig)
         reason = await only(rig, id)
-        assert (reason.code, reason.text[: len(text)]) == (code, text)
+        assert (reason.code, reason.text) == (code, text)
         if code == "signal":
             assert reason.to_change == f"thaiyyal-node signal {id} go --payload JSON"
             assert reason.since is not None
@@ -199,7 +199,7 @@ async def test_a_parent_names_its_child(tmp_path):
         reason = await only(rig, await started(rig))
         child = reason.detail["execution_id"]
         assert reason.code == "child"
-        assert reason.text.startswith(f"waiting for execution {child} (live) since ")
+        assert reason.text == transcribed(child, "live")
         assert reason.to_change == f"thaiyyal-node why {child}"
         assert (await only(rig, child)).code == "running"
 

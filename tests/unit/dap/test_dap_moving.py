@@ -69,8 +69,8 @@ def test_rounds_and_children_are_frames_that_are_stepped_into_and_out_of(tmp_pat
         served = e.ask("source", sourceReference=e.frames[0]["source"]["sourceReference"])["content"]
         assert served.splitlines()[e.frames[0]["line"] - 1].strip() == '"id": "pack",'
         assert [e.go("stepBack"), e.go("stepIn"), e.go("stepOut")] == ["deliver", "pack", "receipt"]
-        for wrong, said in [("node.receipt", "has no result"), ("1 +", "."), ("secrets.KEY", "secrets")]:
-            with pytest.raises(Failed, match=said):
+        for wrong, values in [("node.receipt", ["receipt"]), ("1 +", []), ("secrets.KEY", ["secrets"])]:
+            with pytest.raises(Failed, check=transcribed(*values)):
                 e.value(wrong)
         with pytest.raises(Failed, check=transcribed()):
             e.set("node", "total", value="1")
@@ -87,7 +87,7 @@ def test_breakpoints_of_a_file_hold_forwards_and_backwards_where_their_condition
         assert e.go("next") == "discount[0]", "a step over a loop stops in it"
         e.mark(file, "discount", condition="input.nothing.there")
         assert e.go("continue") == "terminated"
-        assert e.said.count("the condition at discount") == 1
+        assert [line for line in e.said.splitlines() if "discount" in line] == [transcribed()]
 
 
 def test_a_breakpoint_that_cannot_hold_says_why(tmp_path: Path) -> None:

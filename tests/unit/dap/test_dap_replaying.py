@@ -33,25 +33,28 @@ def launched(e: Editor, folder: Path, config: dict[str, Any] = CONFIG, **said: A
     e.stop()
 
 
+def lines_about(e: Editor, step: str) -> list[str]:
+    """Return the lines of the debug console that name the step."""
+    return [line for line in e.said.splitlines() if step in line]
+
+
 def test_a_changed_variable_holds_from_there_on_and_the_console_says_where_that_leaves_the_record(
     e: Editor, tmp_path: Path
 ) -> None:
     file = project(tmp_path) / "order.json"
     launched(e, tmp_path, supportsInvalidatedEvent=True)
-    assert "the replay keeps to the record" in e.said
+    assert e.console[-1]["output"] == transcribed()
     e.mark(file, "price", condition="index == 1")
     assert e.go("continue") == "price[1]"
     assert e.set("Step", "item", "count", value="item.count + 1") == "2"
     assert e.event("invalidated") == {"areas": ["variables"]}
     assert (e.value("item.count"), e.variables("Step")["input"]) == ("2", '{"price": 30, "count": 2}')
-    assert "the replay leaves the record at price[1], which has another result: 30 → 60" in e.said
-    [asks] = [each for each in e.console if "would ask otherwise" in each["output"]]
+    assert lines_about(e, "price[1]") == [transcribed("item.count"), transcribed("30 → 60")]
+    [asks] = [each for each in e.console if "book" in each["output"]]
+    assert asks["output"] == transcribed()
     assert (asks["source"]["path"], asks["line"]) == (str(file), line_of(file, "book"))
-    for way, frame, said in [
-        (("Step", "index"), 0, "what can be changed"),
-        (("inputs", "percent"), 1, "has begun"),
-    ]:
-        with pytest.raises(Failed, match=said):
+    for way, frame in [(("Step", "index"), 0), (("inputs", "percent"), 1)]:
+        with pytest.raises(Failed, check=transcribed()):
             e.set(*way, value="0", frame=frame)
     assert (e.go("next"), e.value("[input, item.count]")) == ("discount[1]", "[60, 2]")
     assert (e.go("next"), e.value("item.count")) == ("price[2]", "10")
@@ -63,7 +66,7 @@ def test_a_changed_variable_holds_from_there_on_and_the_console_says_where_that_
     e.set("inputs", "percent", value="50")
     assert (e.go("next"), e.go("next"), e.value("inputs.percent")) == ("price[1]", "discount[1]", "50")
     assert e.go("stepIn") == "price[2]"
-    assert "cannot step into discount[1]: this editor cannot start a session" in e.said
+    assert e.console[-1]["output"] == transcribed("discount[1]")
     assert (e.go("stepOut"), e.value("input.results")) == ("total", "[10, 30, 25]")
 
 
@@ -84,12 +87,11 @@ def test_a_changed_file_is_replayed_at_a_restart_and_a_wrong_one_is_refused_with
     assert (e.go("continue"), e.stopped["description"]) == ("book", transcribed("book"))
     assert e.go("continue") == "terminated"
     assert e.event("exited") == {"exitCode": 1}
-    branch_ends = "branch ends"
-    assert f"90 → 91; its {branch_ends} there" in e.said
+    assert lines_about(e, "book") == [transcribed("90 → 91", "`answers`")]
     e.console.clear()
     e.ask("restart", arguments=CONFIG | {"answers": {"book": {"booked": 0}}})
-    assert (e.stop(), "book, which would ask otherwise" in e.said) == ("each", True)
-    assert not any("book" in line and branch_ends in line for line in e.said.splitlines())
+    assert (e.stop(), lines_about(e, "book")) == ("each", [transcribed("90 → 91")])
+    assert not any("`answers`" in line for line in lines_about(e, "book"))
     e.ask("setExceptionBreakpoints", filters=[])
     e.mark(file, "deliver")
     assert (e.go("continue"), e.value("input")) == ("deliver", '{"booked": 0}')
@@ -184,13 +186,13 @@ def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Edito
         inner.stop()
         inner.ask("disconnect")
     assert e.stop() == "sends"
-    assert (e.go("stepIn"), "declared `write`, and a replay calls only pure" in e.said) == ("lost", True)
-    assert (e.go("stepIn"), "no module has its type lost" in e.said) == ("the end", True)
+    assert (e.go("stepIn"), e.console[-1]["output"]) == ("lost", transcribed("`write`"))
+    assert (e.go("stepIn"), e.console[-1]["output"]) == ("the end", transcribed("lost"))
     assert [e.go("stepBack") for _ in range(3)] == ["lost", "sends", "leaks"]
     e.ask("stepIn", threadId=1)
     asked = e.take(command="startDebugging", type="request")
     e.send(type="response", request_seq=asked["seq"], success=False, message="not today")
-    assert (e.stop(), "starts no session for it: not today" in e.said) == ("sends", True)
+    assert (e.stop(), e.console[-1]["output"]) == ("sends", transcribed("not today"))
 
 
 def test_without_debugpy_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,7 @@ from cli.dap.lines import StepLines
 from cli.dap.variables import STEP, Shelf, Way, at, part_named, preview, variables_max
 from tests.dap_rig import ORDER, Failed, editor
 from tests.node_process import ROOT
+from tests.transcripts import Transcribed, transcribed
 from workflow.source import decode_text, read_source
 from workflow.values import Bytes, from_json
 
@@ -28,17 +29,19 @@ def test_messages_are_read_one_after_the_other_whatever_else_their_headers_have(
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        (b"Content-Length: -1\r\n\r\n", "no number"),
-        (b"Content-Length: 99999999999\r\n\r\n", "at most 16777216 bytes"),
-        (b"Content-Length: 5\r\n\r\n{}", "after 2 of the 5 bytes"),
-        (b"Content-Length: 5\r\n", "within the header"),
-        (b"Content-Type: " + b"x" * 5000, "at most 1024 bytes"),
-        (b"\r\n" * 5000, "at most 1024 bytes"),
-        (b"GET / HTTP/1.1\r\n\r\n", "begins with `Content-Length"),
+        (b"Content-Length: -1\r\n\r\n", transcribed()),
+        (b"Content-Length: 99999999999\r\n\r\n", transcribed(16777216)),
+        (b"Content-Length: 5\r\n\r\n{}", transcribed(2, 5)),
+        (b"Content-Length: 5\r\n", transcribed()),
+        (b"Content-Type: " + b"x" * 5000, transcribed(1024)),
+        (b"\r\n" * 5000, transcribed(1024)),
+        (b"GET / HTTP/1.1\r\n\r\n", transcribed("Content-Length")),
     ],
 )
-def test_a_stream_that_is_not_the_protocol_is_refused_with_the_reason(content: bytes, said: str) -> None:
-    with pytest.raises(Garbled, match=said):
+def test_a_stream_that_is_not_the_protocol_is_refused_with_the_reason(
+    content: bytes, said: Transcribed
+) -> None:
+    with pytest.raises(Garbled, check=said):
         read_message(io.BytesIO(content))
 
 
@@ -54,26 +57,26 @@ def test_a_session_answers_wrong_requests_and_ends_at_garbage_without_waiting_fo
     with editor() as e:
         e.send(type="request", command=["launch"])
         for command, arguments, said in [
-            ("threads", {}, "comes after `launch` or `attach`"),
-            ("initialize", {"linesStartAt1": "yes"}, "Expected `bool`, got `str` - at `linesStartAt1`"),
-            ("launch", {}, "give either `execution`"),
-            ("launch", {"bundel": "a.tnx"}, "did you mean `bundle`"),
-            ("launch", {"bundle": "/dev/zero"}, "that is no file"),
-            ("launch", {"bundle": "a\0.tnx"}, "is no name of a file"),
-            ("launch", {"bundle": str(ROOT / "LICENSE")}, "LICENSE: "),
-            ("launch", {"bundle": "a.tnx", "cwd": "/no/such"}, "/no/such: No such file"),
-            ("launch", {"execution": "00", "token": "tn_secret"}, "has no `token`"),
-            ("launch", {"execution": "00", "node": "a:b:c"}, "node: "),
-            ("attach", {}, "give `workflow`"),
-            ("attach", {"function": {"socket": "/no/such", "file": "a.py", "line": 1}}, "waits no more"),
+            ("threads", {}, transcribed("`launch`", "`attach`")),
+            ("initialize", {"linesStartAt1": "yes"}, transcribed("`bool`", "`str`", "`linesStartAt1`")),
+            ("launch", {}, transcribed("`execution`")),
+            ("launch", {"bundel": "a.tnx"}, transcribed("`bundle`")),
+            ("launch", {"bundle": "/dev/zero"}, transcribed()),
+            ("launch", {"bundle": "a\0.tnx"}, transcribed()),
+            ("launch", {"bundle": str(ROOT / "LICENSE")}, transcribed("LICENSE")),
+            ("launch", {"bundle": "a.tnx", "cwd": "/no/such"}, transcribed("/no/such")),
+            ("launch", {"execution": "00", "token": "tn_secret"}, transcribed("`token`")),
+            ("launch", {"execution": "00", "node": "a:b:c"}, transcribed("node")),
+            ("attach", {}, transcribed("`workflow`")),
+            ("attach", {"function": {"socket": "/no/such", "file": "a.py", "line": 1}}, transcribed()),
         ]:
-            with pytest.raises(Failed, match=said) as refusal:
+            with pytest.raises(Failed, check=said) as refusal:
                 e.ask(command, **arguments)
             assert "tn_secret" not in str(refusal.value)
         e.line.sendall(b'{"seq": 1')
-        while "begins with `Content-Length" not in e.said:
+        while "Content-Length" not in e.said:
             e.event("output")
-        assert "a text as its `command`" in e.said
+        assert e.said == transcribed("`command`", "Content-Length")
         assert e.line.recv(1) == b""
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +17,8 @@ import pytest
 
 from deploy import executable
 from tests.small_disk import mounted
+from tests.transcripts import Transcribed, transcribed
+from tests.waiting import wait_for_process
 
 MACHINE = os.uname().machine
 NOBODY = 65534
@@ -71,7 +73,11 @@ class Machine:
         process = self.launch()
         output, errors = process.communicate(timeout=30)
         assert (process.returncode, output, len(errors.splitlines())) == (5, "", 2), errors
-        return errors
+        return self.portable(errors)
+
+    def portable(self, text: str | Path) -> str:
+        """Replace the folder and the architecture, which differ between runs or machines, by placeholders."""
+        return str(text).replace(str(self.folder), "<folder>").replace(MACHINE, "<machine>")
 
     def stand_in(self, program: str, script: str) -> None:
         (self.folder / "bin" / program).write_text(f"#!/bin/sh\n{script}\n")
@@ -149,9 +155,7 @@ def test_first_starts_at_once_unpack_once(machine: Machine) -> None:
 def test_what_a_killed_start_has_unpacked_is_never_run_and_is_cleared_away(machine: Machine) -> None:
     machine.stand_in("tar", '/bin/tar "$@"; touch halfway; sleep 60')
     process = machine.launch()
-    while not (machine.folder / "halfway").exists():
-        assert process.poll() is None
-        time.sleep(0.01)
+    wait_for_process(process, (machine.folder / "halfway").exists, log=lambda: "", every_s=0.01)
     os.killpg(process.pid, signal.SIGKILL)
     process.communicate()
     assert [path.name for path in machine.unpacked()] == [".unpacking"]
@@ -167,13 +171,11 @@ def test_a_version_that_has_lost_its_python_is_unpacked_again(machine: Machine) 
     assert len(machine.unpacked()) == 1
 
 
-@pytest.mark.parametrize(("damage", "said"), [("cut", "is cut short"), ("changed", "is damaged")])
-def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, damage: str, said: str) -> None:
+@pytest.mark.parametrize("damage", ["cut", "changed"])
+def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, damage: str) -> None:
     whole = machine.file.read_bytes()
     machine.file.write_bytes(whole[:-1000] + (b"" if damage == "cut" else bytes(1000)))
-    refusal = machine.refusal()
-    assert said in refusal
-    assert "Download it again" in refusal
+    assert re.sub(r"\d{4,}", "<bytes>", machine.refusal()) == transcribed()
     assert machine.unpacked() == []
 
 
@@ -199,7 +201,8 @@ def remount(disk: Path, options: str) -> None:
 
 def test_a_full_disk_is_told_and_left_as_it_was(machine: Machine) -> None:
     with cache_on_disk(machine, "100k") as disk:
-        assert "No space left on device\nIt takes 1 MB" in machine.refusal()
+        cause, advice = machine.refusal().splitlines()
+        assert (cause.endswith("No space left on device"), advice) == (True, transcribed("1 MB"))
         assert machine.unpacked() == []
         remount(disk, "size=1m")
         machine.run()
@@ -208,15 +211,16 @@ def test_a_full_disk_is_told_and_left_as_it_was(machine: Machine) -> None:
 def test_a_read_only_cache_serves_what_it_has_and_one_with_noexec_is_told(machine: Machine) -> None:
     with cache_on_disk(machine, "1m") as disk:
         remount(disk, "ro")
-        assert "Read-only file system\nName another folder: THAIYYAL_CACHE=" in machine.refusal()
+        cause, advice = machine.refusal().splitlines()
+        assert (cause.endswith("Read-only file system"), advice) == (True, transcribed("THAIYYAL_CACHE="))
         remount(disk, "rw,noexec")
-        assert "mounted with noexec" in machine.refusal()
+        assert machine.refusal() == transcribed("noexec")
         remount(disk, "exec")
         machine.run()
         remount(disk, "ro")
         machine.run()
         remount(disk, "rw,noexec")
-        assert "mounted with noexec" in machine.refusal()
+        assert machine.refusal() == transcribed("noexec")
 
 
 @pytest.mark.parametrize("which", ["above", "cache", "version", "packages"])
@@ -227,17 +231,17 @@ def test_nothing_is_run_from_where_another_user_can_write(machine: Machine, whic
     path = {"above": machine.folder, "cache": machine.cache, "version": tree, "packages": packages}[which]
     if fault == "writable":
         path.chmod(0o757)
-        assert f"other users can write to {path} " in machine.refusal()
+        assert machine.refusal() == transcribed(machine.portable(path))
     else:
         os.chown(path, NOBODY, -1)
-        assert f"{path} belongs to another user" in machine.refusal()
+        assert machine.refusal() == transcribed(machine.portable(path))
 
 
 def test_a_sticky_folder_may_be_above_the_cache_but_is_none_itself(machine: Machine) -> None:
     machine.folder.chmod(0o1777)
     machine.run()
     machine.cache.chmod(0o1777)
-    assert "other users can write" in machine.refusal()
+    assert machine.refusal() == transcribed()
 
 
 @as_root
@@ -245,7 +249,7 @@ def test_a_group_with_other_users_may_not_write_above_the_cache(machine: Machine
     machine.folder.chmod(0o770)
     machine.run()  # the user's private group
     os.chown(machine.folder, -1, NOBODY)
-    assert "other users can write" in machine.refusal()
+    assert machine.refusal() == transcribed()
 
 
 def test_a_link_to_the_cache_is_followed_once_so_that_nobody_can_turn_it_later(machine: Machine) -> None:
@@ -274,29 +278,31 @@ def test_without_home_it_asks_the_system_and_then_the_user(machine: Machine) -> 
     machine.stand_in("getent", f"echo 'nobody:x:1:1::{machine.folder}:/bin/sh'")
     assert machine.run()["python"].startswith(f"{machine.folder}/.cache/")
     machine.stand_in("getent", "exit 2")
-    assert "HOME is not set" in machine.refusal()
+    assert machine.refusal() == transcribed("HOME")
     machine.env["THAIYYAL_CACHE"] = str(machine.cache)
     assert machine.run()["THAIYYAL_PACKAGES"] == ""
 
 
 def test_a_path_that_python_cannot_run_from_is_told(machine: Machine) -> None:
     machine.env["THAIYYAL_CACHE"] = "a:b"
-    assert "has a colon" in machine.refusal()
+    assert machine.refusal() == transcribed("a:b")
 
 
 @pytest.mark.parametrize(
     ("programs", "said"),
     [
-        ({"uname": "echo Linux riscv64"}, f"for Linux {MACHINE}, and this machine is Linux riscv64"),
-        ({"uname": f"echo Darwin {MACHINE}"}, "this machine is Darwin"),
-        ({"getconf": "echo glibc 2.27"}, "needs glibc 2.28 or newer, and this machine has glibc 2.27"),
-        ({"getconf": "exit 1", "ldd": "echo musl libc >&2"}, "musl"),
+        ({"uname": "echo Linux riscv64"}, transcribed("Linux <machine>", "Linux riscv64")),
+        ({"uname": f"echo Darwin {MACHINE}"}, transcribed("Darwin")),
+        ({"getconf": "echo glibc 2.27"}, transcribed("glibc 2.28", "glibc 2.27")),
+        ({"getconf": "exit 1", "ldd": "echo musl libc >&2"}, transcribed("musl")),
     ],
 )
-def test_a_machine_that_cannot_run_it_is_told(machine: Machine, programs: dict[str, str], said: str) -> None:
+def test_a_machine_that_cannot_run_it_is_told(
+    machine: Machine, programs: dict[str, str], said: Transcribed
+) -> None:
     for name, script in programs.items():
         machine.stand_in(name, script)
-    assert said in machine.refusal()
+    assert machine.refusal() == said
 
 
 def test_an_archive_that_is_not_the_locked_one_stops_the_build(
@@ -304,7 +310,7 @@ def test_an_archive_that_is_not_the_locked_one_stops_the_build(
 ) -> None:
     monkeypatch.setattr(executable, "ARCHIVES", tmp_path / "archives")
     (tmp_path / "python.conda").write_bytes(b"other")
-    with pytest.raises(executable.BuildFailed, match="does not have the SHA-256 that is locked"):
+    with pytest.raises(executable.BuildFailed, check=transcribed("SHA-256")):
         executable.fetch((tmp_path / "python.conda").as_uri(), "0" * 64)
     assert not (tmp_path / "archives").exists()
 

@@ -37,4 +37,4 @@ def test_without_the_calls_for_namespaces_the_node_names_the_profile(tmp_path: P
     usual = json.loads(PROFILE.read_text())
     del usual["syscalls"][-1]
     (tmp_path / "usual.json").write_text(json.dumps(usual))
-    assert "a container needs the profile in deploy/seccomp" in why_no_walls(tmp_path / "usual.json")
+    assert "deploy/seccomp" in why_no_walls(tmp_path / "usual.json")

@@ -13,6 +13,7 @@ from node.caller import Caller
 from node.rights.judge import TENANT, Judge, Thing
 from node.rights.permissions import Permission
 from node.rights.rules import read
+from node.rights.wording import BEHIND_WALLS
 from tests.decisions_rig import deciding, token
 from tests.unit.cli.conftest import Command, command
 
@@ -69,7 +70,7 @@ async def test_why_says_of_a_step_what_the_page_shows(
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token("ada", "admins"))
         _, out, err = await command("access", "rules", "put", str(tmp_path / "shop.cedar"))
         assert _lines(out) == ["bank permit connect", "login permit secret"]
-        assert "Python steps run behind walls" in err
+        assert BEHIND_WALLS in err
         for arguments, printed in shown:
             assert (await command(*arguments.split()))[:2] == (0, printed)
         status, _, err = await command("access", "why", "refund/pay_out", "connect")

@@ -90,7 +90,7 @@ def test_another_clusters_key_is_no_key_of_this_authority(authority: Authority):
 def test_an_unreadable_authority_is_said_to_be_so(
     authority: Authority, cert: bytes | None, key: bytes | None
 ):
-    with pytest.raises(AuthorityInvalid, match="cannot be read"):
+    with pytest.raises(AuthorityInvalid, check=transcribed()):
         Authority.from_pem(
             authority.ca_cert if cert is None else cert, authority.key_pem() if key is None else key
         )

@@ -156,7 +156,7 @@ def test_a_damaged_file_is_named_and_the_way_out_is_told(
     else:
         broken = {"empty": b"", "garbage": b"\xff\x00nonsense", "huge": b"a" * 100_000, "cut": content[:20]}
         path.write_bytes(broken[damage])
-    with pytest.raises(IdentityDamaged, match="join again as a new node") as refused:
+    with pytest.raises(IdentityDamaged, check=transcribed()) as refused:
         load_identity(tmp_path)
     assert name in str(refused.value) or name == "cluster.json"
     assert "PRIVATE" not in str(refused.value)
@@ -166,18 +166,18 @@ def test_parts_of_different_identities_do_not_pass_as_one(cluster: Cluster, tmp_
     n2, n3 = member(cluster, "n2"), member(cluster, "n3")
     other = found_cluster(tmp_path, node_id="n2")
     check_identity(n2)
-    wrong = {
-        "not the key of": replace(n2, node_key=n3.node_key),
-        "belongs to node n2": replace(n2, node_id="n3"),
-        "not signed by": replace(n2, ca_cert=other.ca_cert),
-        "0 keys": replace(n2, gossip_keys=()),
-        "9 keys": replace(n2, gossip_keys=n2.gossip_keys * 9),
-        "not of 32 bytes": replace(n2, gossip_keys=(b"short",)),
-    }
-    for text, identity in wrong.items():
-        with pytest.raises(ValueError, match=text):
+    wrong = [
+        (transcribed(), replace(n2, node_key=n3.node_key)),
+        (transcribed("n2"), replace(n2, node_id="n3")),
+        (transcribed(), replace(n2, ca_cert=other.ca_cert)),
+        (transcribed(0), replace(n2, gossip_keys=())),
+        (transcribed(9), replace(n2, gossip_keys=n2.gossip_keys * 9)),
+        (transcribed(32), replace(n2, gossip_keys=(b"short",))),
+    ]
+    for message, identity in wrong:
+        with pytest.raises(ValueError, check=message):
             check_identity(identity)
-        with pytest.raises(ValueError, match=text):
+        with pytest.raises(ValueError, check=message):
             store_identity(tmp_path / "x", identity)
 
 

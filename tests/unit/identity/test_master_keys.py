@@ -35,7 +35,7 @@ def test_after_a_rotation_the_old_key_opens_and_the_new_one_seals() -> None:
     assert both.unwrap("x", before) == b"value"
     assert not both.is_current(before)
     assert both.is_current(both.wrap("x", b"value", b"n" * 12))
-    with pytest.raises(MasterKeyInvalid, match=f"under the master key {MasterKeys([A]).ids()[0]}"):
+    with pytest.raises(MasterKeyInvalid, check=transcribed(MasterKeys([A]).ids()[0])):
         MasterKeys([B]).unwrap("x", before)
 
 

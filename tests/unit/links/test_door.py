@@ -72,7 +72,7 @@ async def test_links_that_were_kept_out_come_up_when_the_door_opens_and_own_ones
         a.mesh.use_door(shut)
         b.mesh.want("a", TASK)
         c.mesh.want("a", TASK)
-        await until(lambda: "does not know yet" in b.status("a").last_error)
+        assert await until(lambda: b.status("a").last_error) == transcribed()
         a.mesh.want("c", TASK)
         await until(lambda: a.mesh.is_up("c", TASK))
         assert a.heard == [("up", "c")]

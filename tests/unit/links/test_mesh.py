@@ -51,6 +51,12 @@ async def exchange(*, tls: bool) -> None:
         assert b.heard == [("up", "a")]
 
 
+async def refused_dial(end: End, peer: str) -> str:
+    """Wait until the port of the peer refuses a connection. Return the error without Python's part of it."""
+    await until(lambda: "Connect call failed" in end.status(peer).last_error)
+    return end.status(peer).last_error.partition("Connect call failed")[0]
+
+
 async def test_frames_arrive_in_order_both_ways(tls: bool) -> None:
     await exchange(tls=tls)
 
@@ -226,9 +232,7 @@ async def test_waiting_for_a_link_dials_it_without_wanting_it() -> None:
         assert a.mesh.is_up("b", TASK)
         assert not a.status("b").wanted
         b.mesh.set_address("z", "127.0.0.1:1")
-        with pytest.raises(
-            Unavailable, match=r"this node has no task link to node z: 127.0.0.1:1 cannot be reached"
-        ):
+        with pytest.raises(Unavailable, check=transcribed("task", "z", "127.0.0.1:1")):
             await b.mesh.wait_up("z", TASK, timeout_s=0.1)
 
 
@@ -265,7 +269,7 @@ async def test_a_node_that_closes_says_so() -> None:
         await b.mesh.close()
         await until(lambda: len(a.heard) == 2)
         assert a.heard[1] == ("down", "b", transcribed())
-        await until(lambda: "cannot be reached" in a.status("b").last_error)
+        assert await refused_dial(a, "b") == transcribed(b.address)
 
 
 @pytest.mark.parametrize("restarted", ["a", "b"])
@@ -283,7 +287,7 @@ async def test_a_restarted_peer_is_linked_again_though_the_old_link_seems_up(res
             await until(lambda: new.heard)
             assert other.heard[:3] == [
                 ("up", restarted),
-                ("down", restarted, "replaced: the other side dialled anew"),
+                ("down", restarted, transcribed()),
                 ("up", restarted),
             ]
             new.mesh.send(other.mesh.node_id, TASK, b"I am new")
@@ -472,10 +476,8 @@ def test_a_connection_that_says_nothing_is_closed_under_uvloop() -> None:
     uvloop.run(silent_connection_is_closed())
 
 
-@pytest.mark.parametrize(("theirs", "older"), [((3, 4), "this node"), ((0, 0), "node b")])
-async def test_another_protocol_is_refused_and_the_text_says_who_is_older(
-    theirs: tuple[int, int], older: str
-) -> None:
+@pytest.mark.parametrize("theirs", [(3, 4), (0, 0)], ids=["we are older", "they are older"])
+async def test_another_protocol_is_refused_and_the_text_says_who_is_older(theirs: tuple[int, int]) -> None:
     settings = quick(protocol_min=theirs[0], protocol_max=theirs[1])
     async with strangers(
         mesh("a", settings=quick(protocol_min=1, protocol_max=2)), mesh("b", settings=settings)
@@ -483,10 +485,7 @@ async def test_another_protocol_is_refused_and_the_text_says_who_is_older(
         a,
         b,
     ):
-        assert await last_error(a, b) == (
-            f"node b at {b.address} (version 1.0) speaks protocol {theirs[0]}..{theirs[1]}, we speak 1..2: "
-            f"upgrade {older}"
-        )
+        assert await last_error(a, b) == transcribed(b.address, f"{theirs[0]}..{theirs[1]}", "1..2")
 
 
 async def test_overlapping_protocols_get_a_link() -> None:
@@ -541,7 +540,7 @@ async def test_a_removed_node_loses_its_links_and_gets_no_new_ones(tls: bool) ->
         await until(lambda: a.heard and b.heard)
         b.mesh.refuse("a")
         assert b.heard[1:] == [("down", "a", transcribed())]
-        await until(lambda: "does not talk to us" in a.status("b").last_error)
+        await until(lambda: b.address in a.status("b").last_error)
         assert a.status("b").last_error == (transcribed(b.address))
         assert not b.mesh.is_up("a", TASK)
         assert a.mesh.is_refused_by("b")
@@ -558,8 +557,9 @@ async def test_links_are_renewed_without_a_moment_without_one_and_what_is_untrus
         assert b.received("a") == []
         assert a.mesh.send("b", a.cls, b"by the new one")
         await until(lambda: b.received("a"))
+        before = len(b.heard)
         b.mesh.renew_links(lambda certificate: False)  # who dialled does not come with a better certificate
-        await until(lambda: any("of a CA that was replaced" in event[-1] for event in b.heard))
+        assert (await until(lambda: b.heard[before:]))[0] == ("down", "a", transcribed())
 
 
 async def test_a_caller_that_hangs_up_before_the_handshake_is_no_fault(
@@ -662,7 +662,7 @@ async def test_frames_that_cannot_be_read_close_the_link(message: bytes) -> None
         await until(lambda: b.heard)
         await websocket.send_bytes(message)
         await until(lambda: len(b.heard) == 2)
-        assert b.heard[1][2].startswith("the other side sent garbage: frames that cannot be read")
+        assert b.heard[1][2] == transcribed()
         assert b.frames == []
 
 
@@ -749,7 +749,7 @@ async def test_a_mesh_can_stop_listening_and_listen_again_and_keeps_its_links() 
         await until(lambda: a.heard)
         await b.mesh.stop_listening()
         c.mesh.want("b", TASK)
-        await until(lambda: "cannot be reached" in c.status("b").last_error)
+        assert await refused_dial(c, "b") == transcribed(b.address)
         a.mesh.send("b", TASK, b"still here")
         await until(lambda: b.frames)
         c.mesh.set_address("b", f"127.0.0.1:{await b.mesh.listen('127.0.0.1', 0)}")

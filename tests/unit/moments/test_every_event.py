@@ -36,7 +36,7 @@ def check_event(moment):
     steps = {(step.id, step.path): step for step in view.steps}
     is_of_loop = event.detail.get("place", "").count("[") > len(event.path)  # under the name of a step in it
     if event.type == "step_dead_lettered":
-        assert f"dead letter {event.detail['dead_letter']}" in [step.waits_for for step in view.steps]
+        assert any(step.waits_for and event.detail["dead_letter"] in step.waits_for for step in view.steps)
     elif event.type in TOLD and not is_of_loop:
         status = steps[event.step, event.path].status
         is_over = event.detail.get("waits_for") == "loop" and status == "queued"  # all its rounds were kept

@@ -397,11 +397,11 @@ async def test_a_place_that_there_is_not_is_refused():
             scene.at(at)
         assert refused.value.last_event == len(scene.events())
     for place, says in [
-        ((3, (0,)), "no round 0"),
-        ((None, (4,)), "no round 4"),
-        ((3, None, "z"), "no step 'z'"),
+        ((3, (0,)), transcribed(0)),
+        ((None, (4,)), transcribed(4)),
+        ((3, None, "z"), transcribed("'z'")),
     ]:
-        with pytest.raises(RequestInvalid, match=says):
+        with pytest.raises(RequestInvalid, check=says):
             scene.at(*place)
     assert got(scene.at(1, step="discount")) == {"inputs.voucher": 15}
 

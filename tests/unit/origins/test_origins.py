@@ -348,7 +348,7 @@ async def test_results_that_people_gave_say_so():
     await runs.run()
     skipped, resolved = runs.told("node.c")[1:]
     assert skipped == transcribed("  1 | node.a | given | ", "ann")
-    assert resolved.startswith("  2 | node.b | given | given to resolve dead letter ")
+    assert resolved == transcribed("  2 | node.b | given | ")
 
 
 async def with_child():
@@ -376,7 +376,7 @@ async def test_an_execution_that_is_gone_ends_the_line_with_the_reason(is_child_
     gone, asked = (child, ("node.call.value", "x")) if is_child_gone else ("x", ("inputs.cents", child))
     del runs.machine.witness.latest[runs.x(gone).recording]
     [line] = runs.lines(*asked)
-    assert line.text.endswith(f"{gone}, which {INCOMPLETE} looked into: no execution {gone!r} is known")
+    assert line.text == transcribed(gone, INCOMPLETE)
 
 
 async def test_what_a_fork_has_kept_leads_into_its_origin():

@@ -11,6 +11,7 @@ import pytest
 from benchmarks.optimizing import cases_left, public_data, task_times
 from benchmarks.optimizing.__main__ import main
 from node.predicting.steps import Attempt
+from tests.transcripts import transcribed
 
 
 def wfformat(tasks):
@@ -89,7 +90,7 @@ def test_what_is_fetched_is_used_only_with_its_hash(tmp_path):
         "-c",
         "import zipfile; zipfile.ZipFile('a.whl', 'w').writestr('a/b.csv', 'rows')",
     )
-    with pytest.raises(public_data.Unreadable, match="another hash"):
+    with pytest.raises(public_data.Unreadable, check=transcribed()):
         public_data.fetched(public_data.Shipped(command, "a/b.csv", "0" * 64), tmp_path)
     shipped = public_data.Shipped(command, "a/b.csv", hashlib.sha256(b"rows").hexdigest())
     assert public_data.fetched(shipped, tmp_path).read_text() == "rows"

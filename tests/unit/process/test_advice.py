@@ -10,6 +10,7 @@ import pytest
 
 from node.process.advice import Standing, advise, after_refusal
 from node.process.start_command import StartCommand
+from node.sites import MAY_BE_CUT_OFF
 from tests.transcripts import transcribed
 
 COMMAND = StartCommand(
@@ -67,7 +68,7 @@ def test_a_node_that_found_its_own_cluster_goes_on_though_another_one_has_an_add
 @pytest.mark.parametrize("is_spread", [False, True])
 def test_with_regions_a_recovery_is_named_with_a_warning_of_a_second_cluster(is_spread: bool) -> None:
     advice = advise(standing(silent={"v0": "b:7411", "v1": "c:7411"}, voters=3, is_spread=is_spread))
-    assert ("a second cluster" in advice.text) == is_spread
+    assert (MAY_BE_CUT_OFF in advice.text) == is_spread
 
 
 def test_a_node_that_finds_nobody_goes_on_and_says_where_it_looks() -> None:

@@ -52,7 +52,7 @@ def test_the_port_that_is_taken_is_named(tmp_path: Path, taken: str) -> None:
 def test_an_address_of_another_machine_is_named_with_its_option(tmp_path: Path, option: str) -> None:
     hosts = {f"{option}_host": "192.0.2.1"}
     settings = NodeSettings.from_options(data_dir=tmp_path, api_port=0, slots=1, cluster_port=0, **hosts)
-    with pytest.raises(CannotListen, match=rf"cannot listen on 192\.0\.2\.1.*--{option} HOST:PORT"):
+    with pytest.raises(CannotListen, check=transcribed("192.0.2.1", f"--{option} HOST:PORT")):
         check_ports(settings)
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import re
 import shutil
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -28,7 +29,7 @@ from raft.messages import Heartbeat, decode_known
 from raft.snapshots import FileSnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
 from tests.transcripts import transcribed
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import until
 
 FAST = Settings(
     election_timeout_min_s=0.15, election_timeout_max_s=0.3, heartbeat_interval_s=0.03, read_timeout_s=1.0
@@ -79,12 +80,10 @@ class Group:
         return self.rafts[name]
 
     async def leader(self) -> Raft:
-        async with asyncio.timeout(DEADLINE_S):
-            while True:
-                for raft in self.rafts.values():
-                    if raft.is_leader and raft.status().applied_index >= raft.status().commit_index > 1:
-                        return raft
-                await asyncio.sleep(0.01)
+        def is_ready(raft: Raft) -> bool:
+            return raft.is_leader and raft.status().applied_index >= raft.status().commit_index > 1
+
+        return await until(lambda: next(filter(is_ready, self.rafts.values()), None), every_s=0.01)
 
     async def followers(self) -> list[Raft]:
         leader = await self.leader()
@@ -99,6 +98,18 @@ async def group(tmp_path: Path) -> AsyncIterator[Group]:
     yield made
     for raft in made.rafts.values():
         await raft.close()
+
+
+async def retried(call: Callable[[], Awaitable[object]], refusal: type[Exception]) -> object:
+    """Repeat the call until it no longer raises `refusal`, and return its result."""
+
+    async def attempt() -> list[object]:
+        try:
+            return [await call()]
+        except refusal:
+            return []
+
+    return (await until(attempt, every_s=0.02))[0]
 
 
 async def test_a_command_reaches_every_state_machine(group: Group) -> None:
@@ -188,13 +199,7 @@ async def test_a_learner_joins_is_promoted_and_an_old_voter_leaves(group: Group)
     await group.start("d", [])
     await leader.add_learner("d", "address of d")
     await until(lambda: len(group.machines["d"].commands) == 10)
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            try:
-                await leader.promote("d")
-                break
-            except MembershipRefused:
-                await asyncio.sleep(0.02)
+    await retried(lambda: leader.promote("d"), MembershipRefused)
     assert leader.status().voters["d"] == "address of d"
     assert any(isinstance(event, ConfigChanged) for event in group.events["d"])
     gone = next(raft for raft in group.rafts.values() if raft is not leader and raft.node_id != "d")
@@ -209,13 +214,7 @@ async def test_a_leader_asked_to_remove_itself_hands_over_and_names_its_successo
         await leader.remove(leader.node_id)
     successor = group.rafts[refused.value.leader_id or ""]
     await until(lambda: successor.is_leader)
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            try:
-                await successor.remove(leader.node_id)
-                break
-            except MembershipRefused:
-                await asyncio.sleep(0.02)
+    await retried(lambda: successor.remove(leader.node_id), MembershipRefused)
     assert leader.node_id not in successor.status().voters
 
 
@@ -253,7 +252,7 @@ async def test_a_voter_that_is_started_from_an_older_copy_of_its_directory_stops
     shutil.copytree(tmp_path / "copy", tmp_path / name)
     old = await group.start(name, "abc")
     await until(lambda: old.status().failure is not None)
-    assert "older copy" in str(old.status().failure)
+    assert re.sub(r"\b([abc]|\d+)\b", "_", str(old.status().failure)) == transcribed()
     assert await leader.propose(b"the others go on") == 7
 
 
@@ -335,13 +334,7 @@ async def test_a_full_disk_refuses_commands_keeps_reads_and_goes_on_when_there_i
     with pytest.raises(StorageFull):
         await raft.propose(bytes(1000))
     disk.capacity = 1 << 30
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            try:
-                assert await raft.propose(b"space is back") == done + 1
-                break
-            except StorageFull:
-                await asyncio.sleep(0.1)
+    assert await retried(lambda: raft.propose(b"space is back"), StorageFull) == done + 1
     assert not raft.status().storage_full
     await raft.close()
     machine = Machine()

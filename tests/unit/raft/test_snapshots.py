@@ -290,7 +290,7 @@ def test_a_sound_file_that_is_not_the_announced_one_is_refused() -> None:
     lie = SnapshotMeta(99, meta.term, meta.config, meta.size, meta.digest)
     receiver = target.receive(lie)
     receiver.write(0, source.read(meta, 0, meta.size))
-    with pytest.raises(SnapshotDamaged, match="it says that it is"):
+    with pytest.raises(SnapshotDamaged, check=transcribed()):
         receiver.finish()
     assert target.latest() is None
 

@@ -10,6 +10,7 @@ from node.caller import Caller
 from node.rights.judge import TENANT, Judge
 from node.rights.permissions import RULES, Permission
 from node.rights.rules import (
+    _TOO_LONG,
     BUILT_IN,
     THINGS,
     Agreement,
@@ -222,7 +223,7 @@ def test_a_rule_of_any_depth_can_be_asked_or_is_refused(shape: str) -> None:
             assert size < 5000
             assert not Judge([text]).decide(caller, "admin", Permission.READ, TENANT, 0.0).problem
         else:
-            assert (size > 20, "the rule is too long" in str(error)) == (True, True), (size, error)
+            assert (size > 20, _TOO_LONG in str(error)) == (True, True), (size, error)
 
 
 def test_a_long_list_is_no_long_rule() -> None:

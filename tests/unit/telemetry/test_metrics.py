@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +17,7 @@ from node.telemetry.collector import registry_of
 from node.telemetry.figures import LoopLag, disk_figures
 from node.telemetry.histograms import Histogram
 from node.telemetry.metrics import SERIES_MAX
+from tests.waiting import until
 from workflow.messages import ControlPlan, SegmentPlan, StepError, StepPolicy
 
 EVERY = [metric for group in metrics() for metric in group.metrics]
@@ -117,8 +117,7 @@ def test_the_age_of_a_queue_is_that_of_its_oldest_lane() -> None:
 
 async def test_a_loop_that_stands_still_is_seen() -> None:
     lag = LoopLag()
-    while not sum(lag.histogram.counts):
-        await asyncio.sleep(0.01)
+    await until(lambda: sum(lag.histogram.counts))
     lag.close()
     assert lag.histogram.total >= 0.0
 

@@ -25,6 +25,7 @@ from node.worker.session import (
 )
 from tests.sim.coordinator.virtual import run
 from tests.transcripts import transcribed
+from tests.waiting import until
 from workflow.messages import Task
 
 INFO = WorkerInfo(address="w:1", api_address="w:2", role="worker", version="1", slots=2)
@@ -266,8 +267,7 @@ async def test_the_lease_counts_from_when_the_answered_heartbeat_was_sent(rig):
     sent_at = rig.sent(Heartbeat)[-1].sent_at
     await asyncio.sleep(0.4)  # the answer takes long
     rig.answer()
-    while not rig.pool.losses:
-        await asyncio.sleep(0.001)
+    await until(lambda: rig.pool.losses, every_s=0.001)
     assert abs(asyncio.get_running_loop().time() - (sent_at + 1.5)) < 0.01
     assert rig.pool.losses == ["no_leader"]
     assert rig.agent.stats()["writes_stopped_total"] == 1
@@ -299,8 +299,7 @@ async def test_after_a_pause_of_its_process_it_asks_once_more_before_it_stops_wr
         epoch = rig.sent(Report)[-1].epoch
         rig.say(Tasks(1, epoch, [frame("read before any timer ran")]))
         assert rig.pool.frames == [], "it may have been given up, and the task with it"
-        while len(rig.sent(Heartbeat)) == beats:
-            await asyncio.sleep(0.001)
+        await until(lambda beats=beats: len(rig.sent(Heartbeat)) != beats, every_s=0.001)
         if answered:
             rig.answer()
         await asyncio.sleep(0.15)
@@ -319,8 +318,7 @@ async def test_a_lease_ends_while_the_machine_sleeps(rig):
     rig.say(Tasks(1, epoch, [frame("y")]))
     assert [taken.task.execution_id for taken in rig.pool.frames] == ["x"], "nothing starts on the old lease"
     woke = asyncio.get_running_loop().time()
-    while not rig.pool.losses:
-        await asyncio.sleep(0.001)
+    await until(lambda: rig.pool.losses, every_s=0.001)
     assert asyncio.get_running_loop().time() - woke < 0.5 + 0.2 + 0.01, (
         "the next heartbeat, and a moment for an answer"
     )

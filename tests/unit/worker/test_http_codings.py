@@ -66,7 +66,7 @@ def test_what_nobody_asked_for_is_named_and_an_empty_body_is_empty_in_it_too(cod
 
 
 def test_what_is_no_gzip_is_refused() -> None:
-    with pytest.raises(BodyUnreadable, match="it is no gzip"):
+    with pytest.raises(BodyUnreadable, check=transcribed("gzip")):
         unpack("gzip", b"plain")
 
 

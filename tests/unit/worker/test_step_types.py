@@ -158,7 +158,7 @@ def test_a_name_belongs_to_one_function():
     @step_type("mine")
     def first() -> None: ...
 
-    with pytest.raises(StepTypeError, match="registered twice"):
+    with pytest.raises(StepTypeError, check=transcribed("mine")):
 
         @step_type("mine")
         def second() -> None: ...

@@ -238,14 +238,14 @@ def test_the_names_of_both_levels_are_built_in(name: str):
 @pytest.mark.parametrize(
     ("module", "text"),
     [
-        ("tests.process.nowhere", "there is no module tests.process.nowhere"),
-        ("nowhere_at_all.sub", "there is no module nowhere_at_all.sub"),
+        ("tests.process.nowhere", "tests.process.nowhere"),
+        ("nowhere_at_all.sub", "nowhere_at_all.sub"),
         ("tests/process/worker_steps.py", "import tests.process.worker_steps"),
         ("tests.process.worker_steps_raising", "ZeroDivisionError"),
     ],
 )
 def test_a_module_that_cannot_be_used_is_named_with_the_reason(module: str, text: str):
-    with pytest.raises(StepTypesInvalid, match=text):
+    with pytest.raises(StepTypesInvalid, check=transcribed(text)):
         load_step_types([module], builtin=())
 
 

@@ -220,7 +220,7 @@ def test_an_unexpected_error_in_a_step_is_a_failed_step(caplog: pytest.LogCaptur
     assert result.error is not None
     assert result.error.code == "internal"
     assert "ZeroDivisionError" in result.error.message
-    assert "step type raised an error of its own" in caplog.text
+    assert "workflow.step_fault" in [getattr(record, "event", None) for record in caplog.records]
 
 
 def test_a_result_that_cannot_be_encoded_is_a_failed_step():

@@ -253,11 +253,9 @@ def test_an_expression_that_looks_at_an_input_that_is_not_there(
     ],
 )
 def test_a_time_without_a_zone_is_named_with_what_it_counts_as(kind: str, data: Any, field: str) -> None:
-    text = (
-        "names no zone and counts as 2030-03-01T09:00:00Z; write that, or your own: 2030-03-01T09:00:00+01:00"
-    )
+    text = transcribed("'2030-03-01T09:00:00'", "2030-03-01T09:00:00Z", "2030-03-01T09:00:00+01:00")
     found = warnings(level2([node("s", kind, **data)]))
-    assert found == {f"nodes[0].data{field}": f"'2030-03-01T09:00:00' {text}"}
+    assert found == {f"nodes[0].data{field}": text}
     with_zone = json.loads(json.dumps(data).replace("09:00:00", "09:00:00Z"))
     assert warnings(level2([node("s", kind, **with_zone)])) == {}
 
@@ -371,7 +369,7 @@ def test_fields_that_change_nothing(kind: str, data: Any, path: str, text: Trans
 def test_an_input_whose_name_is_nearly_that_of_a_declared_one(expression: str, found: bool) -> None:
     nodes = [node("s", "set", values={"inputs": 1}), node("e", "expression", expression=expression)]
     payload = {**level2(nodes), "inputs": {"quantity": {"type": "number"}}}
-    text = "inputs.quantiy is not declared; did you mean inputs.quantity?"
+    text = transcribed("inputs.quantiy", "inputs.quantity")
     assert warnings(payload) == ({"nodes[1].data": text} if found else {})
 
 

@@ -243,7 +243,7 @@ def test_with_load_a_mistyped_field_is_a_warning_and_code_is_as_fixed() -> None:
     assert [each.path for each in report.warnings] == ["nodes[0].data.limit"]
     assert report.plan is not None
     assert report.plan.segments[0].repeatable
-    assert "is code" in check_payload(json.dumps(querying(sql="{{ inputs.x }}")), own).error
+    assert check_payload(json.dumps(querying(sql="{{ inputs.x }}")), own).error == transcribed("sql")
     fed = querying() | {"edges": [{"source": "a", "target": "b"}]}
     fed["nodes"].append({"id": "b", "type": "first"})
     own["first"] = adapt(describe(first, name="first"))

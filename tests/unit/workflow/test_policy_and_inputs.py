@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import Any
 
 import pytest
@@ -46,7 +45,7 @@ def test_a_policy_is_read_with_defaults():
     ("policy", "place"),
     [
         ("x", "policy: "),
-        ({"retries": 3}, "policy.retries: unknown field"),
+        ({"retries": 3}, "policy.retries: "),
         ({"effect": "wait"}, "policy.effect"),
         ({"on_exhausted": "shrug"}, "policy.on_exhausted"),
         ({"hedge": "yes"}, "policy.hedge"),
@@ -54,14 +53,14 @@ def test_a_policy_is_read_with_defaults():
         ({"queue": ""}, "policy.queue"),
         ({"timeout_s": -1}, "policy.timeout_s"),
         ({"timeout_s": "1"}, "policy.timeout_s"),
-        ({"timeout_s": 4e7}, "policy.timeout_s: must be a number of seconds from 0 to 31622400 (366 days)"),
+        ({"timeout_s": 4e7}, "policy.timeout_s: "),
         ({"priority": 10}, "policy.priority"),
         ({"priority": 1.5}, "policy.priority"),
         ({"labels": ["a"]}, "policy.labels"),
-        ({"labels": {str(n): "" for n in range(65)}}, "policy.labels: too many"),
+        ({"labels": {str(n): "" for n in range(65)}}, "policy.labels: "),
         ({"retry": 3}, "policy.retry: "),
         ({"retry": {"max_attempts": 0}}, "policy.retry.max_attempts"),
-        ({"retry": {"attempts": 1}}, "policy.retry.attempts: unknown field"),
+        ({"retry": {"attempts": 1}}, "policy.retry.attempts: "),
         ({"retry": {"jitter": 2}}, "policy.retry.jitter"),
         ({"retry": {"non_retryable": "x"}}, "policy.retry.non_retryable"),
     ],
@@ -70,13 +69,12 @@ def test_a_policy_that_cannot_be_read_names_the_place(policy: Any, place: str):
     with pytest.raises(PolicyInvalid) as refused:
         parse_policy(policy)
     assert str(refused.value).startswith(place)
+    assert str(refused.value) == transcribed()
 
 
-@pytest.mark.parametrize(
-    ("text", "hint"), [("1m", "write 60, not '1m'"), ("30", "write 30, not"), ("soon", "days)")]
-)
+@pytest.mark.parametrize(("text", "hint"), [("1m", "60"), ("30", "30"), ("soon", "31622400")])
 def test_seconds_that_are_a_text_are_told_as_a_number(text: str, hint: str):
-    with pytest.raises(PolicyInvalid, match=re.escape(hint)):
+    with pytest.raises(PolicyInvalid, check=transcribed(hint)):
         parse_policy({"heartbeat_s": text})
 
 

@@ -103,7 +103,7 @@ def test_what_cannot_be_read_stays_and_is_told_where_it_may_name_the_step() -> N
 def test_level_1_names_it_in_its_own_way_or_not_at_all(text: str, new: str, becomes: str | None) -> None:
     data, left = changed("expression", {"Expression": text}, new, level=1)
     assert data == {"Expression": becomes or text}
-    assert [f"cannot name {new!r}" in told for told in left] == ([] if becomes else [True])
+    assert list(left) == ([] if becomes else [transcribed(repr(new))])
     assert changed("text_input", {"text": "{{ node.old }}"}, level=1)[0] == {"text": "{{ node.old }}"}
 
 

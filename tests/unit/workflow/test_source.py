@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import codecs
+import re
+from collections.abc import Callable
 
 import pytest
 
@@ -39,15 +41,18 @@ def test_an_encoding_that_cannot_be_known_is_not_guessed() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('```json\n{"a": 1}\n```\n', "line 1, column 1: not JSON: a code fence"),
-        ('{\n  // one\n  "a": 1}', "line 2, column 3: not JSON: JSON has no comments"),
-        ('{"a": 1,\n}', "not JSON: nothing follows the comma"),
-        ("{“a”: 1}", "line 1, column 2: not JSON: JSON has texts in straight double quotes"),
-        ('{"a" 1}', "line 1, column 6: not JSON: Expecting ':'"),
+        ('```json\n{"a": 1}\n```\n', transcribed("line 1, column 1")),
+        ('{\n  // one\n  "a": 1}', transcribed("line 2, column 3")),
+        # The position of a trailing comma depends on the version of Python.
+        ('{"a": 1,\n}', lambda error: re.sub(r"\d+", "<n>", str(error)) == transcribed()),
+        ("{“a”: 1}", transcribed("line 1, column 2")),
+        ('{"a" 1}', transcribed("line 1, column 6", "':'")),
     ],
 )
-def test_usual_causes_why_a_text_is_no_json_are_named(text: str, message: str) -> None:
-    with pytest.raises(SourceInvalid, match=message):
+def test_usual_causes_why_a_text_is_no_json_are_named(
+    text: str, message: Callable[[Exception], bool]
+) -> None:
+    with pytest.raises(SourceInvalid, check=message):
         read_source(text, "json")
 
 

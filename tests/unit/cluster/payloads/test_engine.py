@@ -46,6 +46,7 @@ from node.worker.messages import LostCode, TaskFrame, TaskKey, TaskOutcome
 from tests.formats import sample
 from tests.forward_rig import Wires
 from tests.payload_rig import value
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import Rig, running
 from tests.waiting import until
@@ -100,8 +101,8 @@ def test_a_damaged_or_missing_piece_is_told_and_removed(tmp_path: Path) -> None:
     reference = stored(tmp_path, BIG)
     path = object_path(tmp_path / "objects", manifest_of(pieces(BIG)).chunks[1])
     path.write_bytes(b"x" * CHUNK_BYTES)
-    for why in ("damaged", "cannot be read"):
-        with pytest.raises(PayloadLost, match=why):
+    for _ in ("damaged", "removed"):
+        with pytest.raises(PayloadLost, check=transcribed()):
             RunnerPayloads(tmp_path).filled(task(context=reference.encoded()))
 
 

@@ -12,6 +12,7 @@ from node.cluster.payloads.opening import Opening
 from node.errors import RequestInvalid, Unavailable
 from node.features.kv.questions import ListKv, PutKv
 from node.features.kv.state import CHANGES, VALUES
+from node.values.sealed import CANNOT
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.cluster.test_vault_keeper import Cluster
@@ -37,7 +38,7 @@ async def test_a_text_that_only_looks_sealed_keeps_nobody_from_reading_the_other
     sealer = await cluster.leader.sealer_for_new("shop")
     assert sealer is not None
     shown = await opening.texts([forged, sealer.seal_text("said")], "shop")
-    assert shown == ["the probe failed: (sealed text)", "said"]
+    assert shown == [f"the probe failed: {CANNOT}", "said"]
 
 
 async def test_a_value_that_only_looks_sealed_can_be_read(cluster: Cluster) -> None:

@@ -16,6 +16,7 @@ import pytest
 from node.cluster.payloads.store import ObjectDamaged, ObjectStore
 from node.errors import StorageFull
 from node.values.references import object_path
+from tests.transcripts import transcribed
 
 DATA = b"some bytes" * 1000
 DIGEST = hashlib.sha256(DATA).digest()
@@ -80,9 +81,9 @@ def test_half_written_objects_are_removed_at_the_start(tmp_path: Path) -> None:
 
 
 def test_the_limit_and_the_reserve_refuse(tmp_path: Path) -> None:
-    with pytest.raises(StorageFull, match="limit 100"):
+    with pytest.raises(StorageFull, check=transcribed("100")):
         opened(tmp_path, bytes_max=100).put(DATA)
-    with pytest.raises(StorageFull, match="kept for the log"):
+    with pytest.raises(StorageFull, match=str(1 << 60)):
         opened(tmp_path, reserve_bytes=1 << 60).put(DATA)
 
 

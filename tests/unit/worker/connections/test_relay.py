@@ -143,8 +143,7 @@ async def send_last_to_a_slow_server(rig: PassageRig, step: Streams, server: Str
     while not outer.transport.get_write_buffer_size():
         step[1].write(bytes(16 * 1024))
         sent += 16 * 1024
-        while open_one._sent_bytes < sent:
-            await asyncio.sleep(0)
+        await until(lambda sent=sent: open_one._sent_bytes >= sent, every_s=0)
     step[1].close()
     await until(lambda: inner.transport is None)
     return sent

@@ -74,7 +74,10 @@ async def rig() -> AsyncIterator[Rig]:
 async def test_the_rules_are_asked_at_every_redirect_and_a_refused_name_is_not_looked_up(rig: Rig) -> None:
     assert (await rig.get("BANK.test.", "to=api.bank.test"))[0] == SERVER
     with pytest.raises(
-        StepRefused, match=r"refund/fetch may not connect to other\.test:\d+: no rule permits it"
+        StepRefused,
+        check=lambda error: (
+            str(error).replace(str(rig.port), "<port>") == transcribed("refund/fetch", "other.test:<port>")
+        ),
     ):
         await rig.get("bank.test", "to=other.test")
     assert (rig.looked_up, rig.requests) == (["bank.test", "api.bank.test"], 3)

@@ -136,29 +136,29 @@ def test_templates_fill_lists_objects_and_texts() -> None:
 @pytest.mark.parametrize(
     ("kind", "data", "says"),
     [
-        ("map", {"expression": "1 / item.n"}, 'at element 1, `{"n": 0}`'),
-        ("map", {"field": "n"}, "got text at element 2, `\"a 'b'   c\"`"),
-        ("filter", {"condition": "item.n"}, 'at element 0, `{"n": 1}`'),
-        ("sort", {"field": "n"}, "at element 2"),
-        ("group_by", {"key": "item.n"}, "at element 2"),
-        ("reduce", {"expression": "accumulator + 1 / item.n"}, "at element 1"),
+        ("map", {"expression": "1 / item.n"}, transcribed(1, '`{"n": 0}`')),
+        ("map", {"field": "n"}, transcribed(2, "`\"a 'b'   c\"`")),
+        ("filter", {"condition": "item.n"}, transcribed(0, '`{"n": 1}`')),
+        ("sort", {"field": "n"}, transcribed(2)),
+        ("group_by", {"key": "item.n"}, transcribed(2)),
+        ("reduce", {"expression": "accumulator + 1 / item.n"}, transcribed(1)),
         (
             "expression",
             {"expression": "input.map(x => 1 / x.n)"},
-            'division by zero, at element 1, `{"n": 0}`',
+            transcribed(1, '`{"n": 0}`'),
         ),
-        ("expression", {"expression": "input.all(x => x.n > 0 || x.n / 0 > 1)"}, "at element 1"),
+        ("expression", {"expression": "input.all(x => x.n > 0 || x.n / 0 > 1)"}, transcribed(1)),
         (
             "expression",
             {"expression": "[input].map(x => x.filter(y => y.n))"},
-            'at element 0, `{"n": 1}`, at element 0, `[{',
+            transcribed(0, '`{"n": 1}`', "`[{"),
         ),
     ],
 )
-def test_an_error_names_the_element(kind: str, data: dict[str, Any], says: str) -> None:
+def test_an_error_names_the_element(kind: str, data: dict[str, Any], says: Transcribed) -> None:
     with pytest.raises(StepFailed) as failed:
         run_step(kind, data, [{"n": 1}, {"n": 0}, "a 'b' ` c"])
-    assert says in failed.value.text
+    assert failed.value.text == says
 
 
 @pytest.mark.parametrize(

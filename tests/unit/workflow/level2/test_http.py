@@ -124,9 +124,7 @@ def test_an_answer_that_is_not_the_json_it_says_shows_its_address_and_beginning(
     page = b"<html><title>Please log in</title>" + b"x" * 500
     failed = failure(Server(body=page), {"url": "https://ann:s3cret@example.com/x?token=s3cret"})
     assert failed.code == "http_bad_json"
-    assert failed.text.startswith(
-        "GET https://***@example.com/x answered 200 with what it calls JSON and is none ("
-    )
+    assert failed.text == transcribed("GET https://***@example.com/x", 200)
     assert failed.text.endswith(": " + page[:200].decode())
     assert failure(Server(body=b"\x89PNG\0")).text.endswith(": 5 bytes of application/json")
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import NOW
 from workflow.definition import LoadError
 from workflow.level2.shapes import DataField
@@ -118,11 +119,8 @@ def test_an_optional_field_left_out_is_null_and_is_given_null(kind: str, field: 
     if field.kind in ("expression", "cases", "context_values"):
         return  # their texts are no templates
     templated = {**data, field.name: "{{ null }}"}
-    if field.fixed:
-        with pytest.raises(LoadError, match="takes no template"):
-            outcome(kind, templated)
-    elif len(templated.keys() & SHAPES[kind].either) > 1:
-        with pytest.raises(LoadError, match="exclude each other"):
+    if field.fixed or len(templated.keys() & SHAPES[kind].either) > 1:
+        with pytest.raises(LoadError, check=transcribed()):
             outcome(kind, templated)
     elif (kind, field.name) in OTHER_MEANING:
         assert field.null
@@ -132,7 +130,7 @@ def test_an_optional_field_left_out_is_null_and_is_given_null(kind: str, field: 
     else:
         code, text = outcome(kind, templated)
         assert code == "invalid_data"
-        assert text.startswith(f"{kind}: {field.name} is null")
+        assert text == transcribed(kind, field.name, "null")
 
 
 def test_a_null_to_begin_with_is_none_of_the_numbers() -> None:

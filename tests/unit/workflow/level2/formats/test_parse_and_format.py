@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from base64 import b64encode
 from typing import Any
 
@@ -101,7 +102,6 @@ def test_xml_says_its_encoding_itself() -> None:
 @pytest.mark.parametrize(
     ("value", "options", "message"),
     [
-        ('{"a": 1,\n}', {}, ": nothing follows the comma"),
         (
             '{"a": 1} x',
             {"input_type": "json"},
@@ -139,11 +139,17 @@ def test_xml_says_its_encoding_itself() -> None:
         (file(b"a"), {"encoding": "klingon"}, transcribed("klingon")),
     ],
 )
-def test_what_cannot_be_read_says_where_and_why(value: Any, options: Any, message: Transcribed | str) -> None:
+def test_what_cannot_be_read_says_where_and_why(value: Any, options: Any, message: Transcribed) -> None:
     with pytest.raises(StepFailed) as failed:
         parse(value, **options)
-    # The position of a trailing comma depends on the version of Python, so that case has no transcript.
-    assert message in str(failed.value) if isinstance(message, str) else str(failed.value) == message
+    assert str(failed.value) == message
+
+
+def test_a_trailing_comma_is_named() -> None:
+    with pytest.raises(StepFailed) as failed:
+        parse('{"a": 1,\n}')
+    # The position of the comma depends on the version of Python.
+    assert re.sub(r"\d+|'.*'", "_", str(failed.value)) == transcribed()
 
 
 # --- format ---------------------------------------------------------------------------------------------------
