@@ -6,10 +6,12 @@ import os
 import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from tests.regions_rig import Rig, regions
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.skipif(
     os.environ.get("THAIYYAL_SOAK") != "1", reason="long run: set THAIYYAL_SOAK=1"
@@ -30,12 +32,13 @@ def lossy(rig: Rig) -> None:
     )
 
 
-def begin_write(rig: Rig, seconds: float) -> str:
+def begin_write(rig: Rig, seconds: float, folder: Path) -> str:
     """It runs in us-east when this returns."""
     node = rig.node("us-east")
-    step = {"id": "w", "type": "writes_for", "data": {"seconds": seconds}, "policy": {"region": "us-east"}}
+    data = {"seconds": seconds, "started_file": str(folder / "started")}
+    step = {"id": "w", "type": "writes_for", "data": data, "policy": {"region": "us-east"}}
     started = node.ask("POST", "/v1/executions", {"workflow": {"language": 2, "nodes": [step], "edges": []}})
-    time.sleep(2)
+    eventually((folder / "started").exists, what="the write to start")
     return started["id"]
 
 
@@ -48,10 +51,10 @@ def terms(rig: Rig) -> set[int]:
     return {node.ask("GET", "/v1/status")["raft"]["term"] for node in rig.nodes.all}
 
 
-def test_long_entries_and_lost_packets_cost_no_election_and_stop_no_write(rig):
+def test_long_entries_and_lost_packets_cost_no_election_and_stop_no_write(rig, tmp_path):
     before, leader = terms(rig), rig.leader()
     lossy(rig)
-    execution = begin_write(rig, 20)
+    execution = begin_write(rig, 20, tmp_path)
 
     def put(number: int) -> None:
         leader.ask("PUT", f"/v1/kv/k{number % 40}", {"value": secrets.token_hex(15_000)}, timeout_s=30)
@@ -63,9 +66,11 @@ def test_long_entries_and_lost_packets_cost_no_election_and_stop_no_write(rig):
     rig.heal()
 
 
-def test_a_write_in_another_region_outlasts_the_loss_of_the_leaders_which_is_back_soon_after_the_cut(rig):
+def test_a_write_in_another_region_outlasts_the_loss_of_the_leaders_which_is_back_soon_after_the_cut(
+    rig, tmp_path
+):
     assert rig.leader().region == "eu-west"
-    execution = begin_write(rig, 10)
+    execution = begin_write(rig, 10, tmp_path)
     rig.cut("eu-west")
     assert status_of(rig, execution) == "completed"
     time.sleep(30)  # TCP would wait for as long again, and gossip has stopped telling the dead
