@@ -127,8 +127,10 @@ async def test_without_regions_or_where_nothing_may_be_repeated_the_answer_is_wa
 
 async def test_when_all_are_silent_the_call_ends(net: Network) -> None:
     retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, answer_timeout_s=600.0, attempts_max=2)
-    async with served(net, retry=retry) as (_, connection), asyncio.timeout(60):
+    async with served(net, retry=retry) as (hosts, connection), asyncio.timeout(60):
         await connection.call("POST", "/", key="before")
         net.power(net.hosts, on=False)
-        with pytest.raises(Unreachable, match="no node answers"):
+        with pytest.raises(Unreachable) as caught:
             await connection.call("POST", "/", key="a")
+        assert caught.type is Unreachable
+        assert all(address in str(caught.value) for address in hosts.addresses), caught.value

@@ -152,12 +152,14 @@ def a_group_that_it_shares_and_was_not_given_is_left_as_it_is(holding: Holding) 
     shared.mkdir()
     for pid in (os.getpid(), os.getppid()):
         (shared / "cgroup.procs").write_text(str(pid))
-    why = ""
+    refusal = None
     try:
         Groups()
     except NoGroups as error:
-        why = str(error)
-    assert "not its own" in why
+        refusal = error
+    # The group is writable and has all controllers, so only its ownership can cause a refusal without an OSError.
+    assert refusal is not None
+    assert refusal.__context__ is None, refusal
     assert not [each for each in shared.iterdir() if each.is_dir()]
     for pid in (os.getpid(), os.getppid()):
         (GIVEN / NODES / "cgroup.procs").write_text(str(pid))

@@ -7,8 +7,10 @@ import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from cli.members import limits_lines
 from tests.node_process import NodeProcess, run_cli
 from tests.waiting import eventually
+from thaiyyal.cluster import _member
 
 MIB = 1024 * 1024
 WAIT_S = 600.0  # an emulated machine takes its time
@@ -78,7 +80,10 @@ def four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
 
 def members_tells(node: NodeProcess, limits: str) -> None:
     shown = run_cli("members", node=node, timeout_s=WAIT_S)
-    assert f"limits: {'held by the kernel' if limits == 'kernel' else 'watched'} on " in shown.stderr, shown
+    (member,) = map(_member, node.request("GET", "/v1/cluster/members")["members"])
+    assert (member.limits, bool(member.why_watched)) == (limits, limits == "watched"), member
+    (line,) = limits_lines([member])
+    assert line in shown.stderr, shown
     assert ",gpu=0/1" in shown.stdout, shown
 
 

@@ -75,7 +75,9 @@ def ran(made: Imported, workflow: str = "", inputs: Any = None, **bodies: str) -
         if path.endswith("_steps.py"):
             filled = text
             for name, body in bodies.items():
-                filled = re.sub(rf'raise StepFailed\(\s*"\w+\.{name} is a stub.*', body, filled)
+                filled = re.sub(
+                    rf"(?ms)(^def {name}\(.*?^    )raise StepFailed[^\n]*", rf"\g<1>{body}", filled
+                )
             with patch.dict(step_types._registered, clear=True):
                 exec(compile(filled, path, "exec"), {"__name__": "stubs"})
                 types = load_step_types([])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import json
 import os
 import random
@@ -35,6 +36,23 @@ CATCH_ALL = {"Catch": [{"ErrorEquals": ["States.ALL"], "Next": "caught"}]}
 
 def imported(definition: Tree, name: str = "test") -> Imported:
     return read(json.dumps(definition).encode(), f"{name}.asl.json")
+
+
+@functools.cache
+def aws_call_reason() -> re.Pattern[str]:
+    """Return a pattern for the reasons that the importer gives for a call to AWS, in their current wording."""
+    reasons = []
+    for resource in (
+        "arn:aws:lambda:us-east-1:123456789012:function:f",
+        "arn:aws:states:us-east-1:123456789012:activity:a",
+        "arn:aws:states:::anyservice:anyaction",
+    ):
+        made = imported(
+            {"StartAt": "s", "States": {"s": {"Type": "Task", "Resource": resource, "End": True}}}
+        )
+        (reason,) = [each.how for each in made.constructs if each.verdict == "not_carried_over"]
+        reasons.append(re.escape(reason).replace("anyservice:anyaction", r"\S+"))
+    return re.compile("|".join(reasons))
 
 
 def started(made: Imported, given: Any) -> Ran:
@@ -70,7 +88,7 @@ def test_a_state_machine_gives_what_moto_gives(case: Case) -> None:
     made, theirs = imported(case.definition), recorded()[case.name]
     assert theirs["digest"] == case.digest, "record anew: python -m tests.importing.states_cases"
     for step in made.workflows["test"]["nodes"]:
-        if step["type"] == "fail" and "It calls" in step["data"].get("message", ""):
+        if step["type"] == "fail" and aws_call_reason().search(step["data"].get("message", "")):
             step.update(type="stand_in", data={})
     is_in_turn = not {"Map", "Parallel"} & {kind for _, kind in states_in(case.definition)}
     for at, (given, answer) in enumerate(zip(case.inputs, theirs["answers"], strict=True)):
@@ -101,9 +119,7 @@ def test_every_state_of_every_valid_file_is_in_the_report_with_its_steps() -> No
         assert all(each.steps and steps.issuperset(each.steps) for each in found), name
         assert all(bool(each.how) == (each.verdict != "same") for each in found), name
         missing = [
-            re.sub(r"It calls [^:]*(:\w[^:]*)?: put[^.]*\.", "", each.how)
-            for each in found
-            if each.verdict == "not_carried_over"
+            aws_call_reason().sub("", each.how) for each in found if each.verdict == "not_carried_over"
         ]
         assert any(each.strip() for each in missing) == (name in CANNOT_RUN), name
 

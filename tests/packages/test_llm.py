@@ -64,8 +64,15 @@ async def test_vectors_come_in_the_order_of_their_texts(llm):
     assert one != pytest.approx(again, abs=0.01) == other
 
 
+async def test_the_connection_test_reports_the_host_and_its_security():
+    async with scripted(400, {"error": {"message": "a"}}) as server, opened(Llm(url=server.url)) as llm:
+        assert await llm.test() == transcribed("127.0.0.1", "TLS")
+
+
 async def test_what_is_wrong_is_said_at_its_field(fields, llm):
-    assert await llm.test() == "127.0.0.1 takes requests, no TLS"
+    result = await llm.test()
+    assert "127.0.0.1" in result
+    assert llm.web.security in result
     for name, value in (("token", "wrong"), ("token", None), ("url", fields["url"] + "x")):
         assert (await refusal_of(Llm(**fields | {name: value}))).field == name
     for step, wrong in (

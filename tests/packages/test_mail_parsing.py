@@ -13,6 +13,8 @@ from thaiyyal.contract.plain import pack, unpack
 from thaiyyal_mail.parsing import parse
 
 needs_corpus = pytest.mark.skipif(not CORPUS, reason="needs CPython's test suite")
+# Problems have no codes. A test below also asserts that this phrase occurs, so rewording it makes that test fail.
+BODY_NOT_READ = "not read"
 
 
 @needs_corpus
@@ -23,7 +25,7 @@ def test_the_corpus_is_read_as_pythons_newer_parser_reads_it():
             email.message_from_bytes(path.read_bytes(), policy=email.policy.default),
         )
         assert ours["subject"].split() == theirs.get("subject", "").split(), path
-        assert not any("not read" in each for each in ours["problems"]), path
+        assert not any(BODY_NOT_READ in each for each in ours["problems"]), path
         if any(part.defects for part in theirs.walk()):
             continue
         assert not ours["problems"], path
@@ -117,6 +119,7 @@ def test_a_mail_beyond_the_bounds_keeps_its_headers_and_says_so():
         mail = parse(b"Subject: a\n" + body)
         assert mail["subject"] == "a"
         assert mail["problems"][0] == transcribed()
+        assert body.startswith(b"To:") or BODY_NOT_READ in mail["problems"][0]
 
 
 @pytest.mark.parametrize("name", ["ada@a.test", "boss@b.test", "Shop [DE]", "Ada :)", "Müller, Jörg"])

@@ -12,6 +12,7 @@ from raft.journal import FileJournal, JournalSettings
 from raft.journal_format import FRAME_OVERHEAD_BYTES, HEAD_BYTES
 from raft.storage_api import Entry
 from tests.property.raft.simulated_disk import SimulatedDisk
+from tests.transcripts import transcribed
 
 SETTINGS = JournalSettings(segment_bytes=8192, reserve_bytes=512)
 SEGMENT = "/j/00000001-00000000000000000001.seg"
@@ -156,7 +157,7 @@ def test_a_lost_sector_of_what_a_later_frame_says_was_synced_is_damage() -> None
     disk, ends = written([[entry(1, 2, 2000)], [entry(2, 2, 10)]])
     content = bytearray(disk.content(SEGMENT))
     content[1024:1536] = bytes(512)
-    with pytest.raises(JournalDamaged, match=f"on disk up to byte {ends[0]}"):
+    with pytest.raises(JournalDamaged, check=transcribed(ends[0])):
         opened(with_content(content))
 
 

@@ -20,6 +20,10 @@ from workflow.plan import compile_plan
 from workflow.steps.base import Parameters, StepType
 from workflow.steps.registry import LEVEL1
 
+# Warnings have no codes. Tests below also assert that these phrases occur, so rewording one makes them fail.
+NEVER_RUNS = "never runs"
+FAILS = " fails: "
+
 
 def warnings(payload: Any) -> dict[str, str]:
     return {found.path: found.message for found in findings(compile_plan(load(payload)))}
@@ -45,7 +49,7 @@ def test_no_step_that_ran_in_the_original_is_said_never_to_run_or_to_fail(family
         ran = (case.expect.get("node_results") or {}).keys()
         ids = {f"nodes[{step.step.index}]": step.id for step in plan.steps}
         for found in findings(plan):
-            if "never runs" in found.message or " fails: " in found.message:
+            if NEVER_RUNS in found.message or FAILS in found.message:
                 assert ids[found.path] not in ran, case.id
 
 
@@ -62,7 +66,7 @@ def test_a_port_that_a_type_never_takes_and_what_hangs_on_it() -> None:
     )
     assert found["edges[0].sourceHandle"] == transcribed("'a'", "true")
     assert found["nodes[1]"] == transcribed()
-    assert found["nodes[2]"] == transcribed()
+    assert found["nodes[2]"] == transcribed(NEVER_RUNS)
 
 
 def test_a_switch_takes_its_output_paths() -> None:
@@ -203,19 +207,16 @@ def test_a_step_without_an_edge_is_said_to_fail_exactly_if_it_does(level: int, k
     data = {name: FIELDS[name] for name in names if name in FIELDS}
     plan = compile_plan(load({"language": level, "nodes": [node("s", kind, **data)]}))
     error = run_local(plan).error
-    assert [found.path for found in findings(plan) if " fails: " in found.message] == ["nodes[0]"] * bool(
-        error
-    )
+    assert [found.path for found in findings(plan) if FAILS in found.message] == ["nodes[0]"] * bool(error)
 
 
 def test_an_operation_takes_exactly_two_inputs() -> None:
     numbers = [node(name, "number", value=1) for name in "abc"]
     payload = {"nodes": [*numbers, node("sum", "operation", op="add")]}
     into = [edge(name, "sum") for name in "abc"]
-    assert "one edge" in warnings(payload | {"edges": into[:1]})["nodes[3]"]
+    assert warnings(payload | {"edges": into[:1]})["nodes[3]"] == transcribed("'sum'", FAILS)
     assert warnings(payload | {"edges": into[:2]}) == {}
-    text = "'sum' takes two inputs, 'a' and 'b'; what comes by further edges is passed over"
-    assert warnings(payload | {"edges": into})["nodes[3]"] == text
+    assert warnings(payload | {"edges": into})["nodes[3]"] == transcribed("'sum'", "'a'", "'b'")
 
 
 @pytest.mark.parametrize(
