@@ -100,10 +100,10 @@ def run_for_ci(
         commit_count=rotation.commit_count(ROOT),
         seconds_left=lambda: (deadline - time.monotonic()) / slowdown,
     )
-    results += map(runner.run, chosen)
-    ran = {result.name for result in results}
+    results += (runner.run(shard, deadline=deadline) for shard in chosen)
+    ran = {result.name for result in results if not result.is_cut_short}
     skipped = ", ".join(shard.name for shard in shards if shard.name not in ran)
-    print(f"\nShards that were skipped for lack of time: {skipped or 'none'}.")
+    print(f"\nShards that were skipped or cut short for lack of time: {skipped or 'none'}.")
     return results
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -17,6 +18,7 @@ from typing import Any, Final
 
 from tests import seeds
 from tests.runner import budget
+from tests.runner.plugin import OUT_OF_TIME
 from tests.runner.suites import ROOT, Suite, in_folder_order
 
 RESULTS: Final = "build/test-results"
@@ -40,6 +42,10 @@ class Result:
     cpu_s: dict[str, float] = field(default_factory=dict)
     wall_s: float = 0
 
+    @property
+    def is_cut_short(self) -> bool:
+        return OUT_OF_TIME in self.skipped
+
 
 class Runner:
     """Runs suites in a checkout. All tests and their reruns get the same fresh seed."""
@@ -48,8 +54,11 @@ class Runner:
         self._root = root
         self._seed = seeds.fresh_seed()
 
-    def run(self, suite: Suite) -> Result:
-        """Run the suite. Its report and the logs of its failures go to a folder of its name in `RESULTS`."""
+    def run(self, suite: Suite, *, deadline: float = math.inf) -> Result:
+        """Run the suite. Its report and the logs of its failures go to a folder of its name in `RESULTS`.
+
+        Tests that have not started by the deadline, which is a monotonic time, are skipped, and so are the commands.
+        """
         print(f"\n=== {suite.name}: {suite.about}", flush=True)
         started = time.monotonic()
         result = Result(suite.name)
@@ -58,8 +67,8 @@ class Runner:
             if subprocess.call([installer, *suite.needs], env={**os.environ, "PYTHON": sys.executable}):
                 result.failures.append(f"{suite.name}: A program that the tests need could not be installed.")
         if suite.selection:
-            self._run_tests(suite, result)
-        for command in suite.commands:
+            self._run_tests(suite, result, deadline)
+        for command in () if result.is_cut_short else suite.commands:
             self._run_command(suite, command, result)
         before = budget.recorded().get(suite.name, {})
         if suite.cpu_budget_s and (
@@ -74,12 +83,12 @@ class Runner:
         report = self._root / RESULTS / suite.name / "rerun/report.json"
         return json.loads(report.read_text())["passed"] if report.exists() else []
 
-    def _run_tests(self, suite: Suite, result: Result) -> None:
+    def _run_tests(self, suite: Suite, result: Result, deadline: float) -> None:
         folder = self._root / RESULTS / suite.name
         if (folder / "rerun").exists():  # The next run must not erase the only evidence of a flaky test.
             folder.rename(folder.with_name(f"{suite.name}-failed-{folder.stat().st_mtime_ns}"))
         shutil.rmtree(folder, ignore_errors=True)
-        options = ["--cov", "--cov-report="] if suite.coverage_of else []
+        options = [f"--deadline={deadline}", *(["--cov", "--cov-report="] if suite.coverage_of else [])]
         if suite.workers > 1:
             options += [f"-n{suite.workers}", f"--dist={suite.distribution}", "--no-loadscope-reorder"]
         first = self._pytest(suite, folder, [*options, *suite.selection], result)
@@ -94,9 +103,9 @@ class Runner:
             result.flaky = second["passed"] if second else []
         result.failures += [test for test in first["failed"] if test not in result.flaky]
         result.passed = len(first["passed"]) + len(result.flaky)
-        if not first["passed"] and not first["failed"]:
-            result.failures.append(f"{suite.name}: Every test was skipped.")
         result.skipped.update(first["skipped"].values())
+        if not (first["passed"] or first["failed"] or result.is_cut_short):
+            result.failures.append(f"{suite.name}: Every test was skipped.")
         result.cpu_s = first["cpu_s"]
 
     def _pytest(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import re
 import time
@@ -19,10 +20,18 @@ from tests.runner import budget, cpu_time
 
 LOG_BYTES_MAX: Final = 4 << 20
 COLLECTION: Final = "(collection)"
+OUT_OF_TIME: Final = "CI ran out of time before this test started."
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--results", type=Path, help="the folder for the report and the logs of failed tests")
+    parser.addoption("--deadline", type=float, default=math.inf, help="the monotonic time at which to stop")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if time.monotonic() > item.config.getoption("--deadline"):
+        pytest.skip(OUT_OF_TIME)
 
 
 def pytest_configure(config: pytest.Config) -> None:

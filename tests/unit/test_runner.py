@@ -90,6 +90,13 @@ def test_a_suite_fails_if_its_tests_cannot_run(runner, tmp_path, text):
     assert runner.run(Suite("sample", "tier", "", selection=["test_a.py"], workers=1)).failures
 
 
+def test_a_suite_is_cut_short_at_its_deadline(runner, tmp_path):
+    (tmp_path / "test_a.py").write_text("def test_a(): assert False")
+    suite = Suite("sample", "shard", "", selection=["test_a.py"], commands=["python -c 1/0"], workers=1)
+    result = runner.run(suite, deadline=0)
+    assert (result.is_cut_short, result.failures) == (True, [])
+
+
 def test_a_suite_fails_if_one_of_its_commands_fails(runner):
     [failure] = runner.run(Suite("sample", "tier", "", commands=["python -c 1/0", "python -c 1"])).failures
     assert "1/0" in failure
