@@ -7,6 +7,7 @@ PYTHON ?= $(eval PYTHON := $$(shell for p in $$$$(type -ap python3.11 python3.12
 	$$$$p -I node/interpreter.py 2>/dev/null; done | sort -s -n -k 1,1 | head -n 1 | cut -d " " -f 2-))$(PYTHON)
 VENV ?= .venv
 BIN := $(VENV)/bin
+PIP_INSTALL := $(BIN)/pip install --disable-pip-version-check -q -c requirements.lock
 RUN_STAMP := $(VENV)/.ready-to-run
 TEST_STAMP := $(VENV)/.ready-to-test
 
@@ -27,12 +28,14 @@ $(VENV)/bin/python:
 
 $(RUN_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
 	@echo "installing (about 15 s, once)"
-	@$(BIN)/pip install --disable-pip-version-check -q -c requirements.lock -e .
+	@$(PIP_INSTALL) -e .
 	@touch $@
 
+# uv is much faster than pip. It does not read pip's configuration, so pip is used if that names a package index.
 $(TEST_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
-	@echo "Installing the test dependencies (about a minute, once)"
-	@$(BIN)/pip install --disable-pip-version-check -q -c requirements.lock -e '.[test]'
+	@echo "Installing the test dependencies (once)"
+	@! $(BIN)/pip config list | grep -q index && $(PIP_INSTALL) uv && \
+		$(BIN)/uv pip install -q --python $(BIN)/python -c requirements.lock -e '.[test]' || $(PIP_INSTALL) -e '.[test]'
 	@touch $@ $(RUN_STAMP)
 
 run: $(RUN_STAMP)
