@@ -28,3 +28,8 @@ def some(cases: Sequence[T], count: int) -> list[T]:
         return list(cases)
     chosen = random.Random(int(os.environ.get(VARIABLE) or 0)).sample(range(len(cases)), count)
     return [cases[at] for at in sorted(chosen)]
+
+
+def examples(count: int) -> int:
+    """Return the number of examples for an expensive property test: `count` in a shard, and a quarter elsewhere."""
+    return count if os.environ.get("THAIYYAL_SOAK") else count // 4

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-_SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\bsome\b|seeds\.some\(")
+_SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
 
 
 @dataclass(frozen=True)

@@ -30,6 +30,7 @@ from node.coordinator.state.vault import VaultLimits
 from node.features import schema
 from node.features.kv.state import DeleteKv, PutKv
 from node.values.references import manifest_of
+from tests.seeds import examples
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -208,7 +209,7 @@ def contents(state: State) -> list[Any]:
 
 
 @given(st.randoms(use_true_random=False))
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 def test_a_flush_that_began_at_any_moment_gives_the_state_of_that_moment(rng: Random) -> None:
     world = Anything(rng)
     ended: list[Finished] = []

@@ -11,6 +11,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
+from tests.seeds import examples
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, image, make_plan, start, waits
 from workflow import codec
 from workflow.messages import Deciders
@@ -103,7 +104,7 @@ class Driver:
 
 
 @given(st.builds(Deciders, st.integers(1, 3), st.booleans()), LOGINS, SCRIPTS)
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 def test_an_approval_ends_as_the_rule_says_whatever_happens(deciders, starter, script):
     driver = Driver(deciders, starter)
     for number, act in enumerate(script):

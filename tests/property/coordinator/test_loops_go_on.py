@@ -21,7 +21,7 @@ from tests.unit.coordinator.plans import Machine, Seg, done, failed, handled, ma
 from workflow.messages import ControlPlan, RetryPolicy, StepPolicy
 
 pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
-EXAMPLES = 20_000 if os.environ.get("THAIYYAL_SOAK") else 500
+EXAMPLES = 20_000 if os.environ.get("THAIYYAL_SOAK") else 125
 ITEMS = 4
 WRITE = Seg(effect="write", scope=1)
 LETTERS = StepPolicy(on_exhausted="dead_letter", retry=RetryPolicy(max_attempts=2))

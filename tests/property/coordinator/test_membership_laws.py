@@ -17,6 +17,7 @@ from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
+from tests.seeds import examples
 from tests.unit.coordinator.plans import Machine, image
 
 IDS = st.sampled_from(["n1", "n2", "n3", "n4", "n5"])
@@ -75,7 +76,7 @@ def play(history: list[tuple[list[c.Command], float]]) -> Machine:
 
 
 @given(HISTORIES)
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 def test_bounds_hold_removed_nodes_stay_away_and_uses_are_counted(history):
     machine = Machine()
     machine.do(c.Configure(LIMITS))
@@ -103,7 +104,7 @@ def test_bounds_hold_removed_nodes_stay_away_and_uses_are_counted(history):
 
 
 @given(HISTORIES, st.lists(st.integers(1, 26), max_size=4))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 def test_a_replay_and_a_store_with_the_tail_of_the_log_give_equal_members(history, flushes):
     machine = play(history)
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:

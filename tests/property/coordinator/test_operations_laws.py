@@ -10,9 +10,10 @@ from node.coordinator.run.operations import forked, segment_of
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.state import Stage, decode_execution, encode_execution
 from tests.property.coordinator.test_state_machine import Driver, plans, replay
+from tests.seeds import examples
 from tests.unit.coordinator.plans import image
 
-FAST = settings(max_examples=200, deadline=None)
+FAST = settings(max_examples=examples(200), deadline=None)
 
 
 class Steered(Driver):

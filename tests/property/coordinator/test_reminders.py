@@ -12,6 +12,7 @@ from node.coordinator.run.decisions import place_of
 from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
 from node.coordinator.state.state import Stage
 from tests.property.coordinator.test_state_machine import APPROVERS, POLICIES, Driver, replay
+from tests.seeds import examples
 from tests.unit.coordinator.plans import Seg, done, image, make_plan, waits
 from workflow.messages import Ask
 
@@ -106,7 +107,7 @@ class Asking(Driver):
 
 
 @given(plans(), st.binary(min_size=100, max_size=400))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_whatever_reminders_do_every_execution_ends_and_replicas_agree(plan, script):
     driver = Asking(plan, script)
     driver.start()

@@ -21,6 +21,7 @@ from node.coordinator.state.state import Limits, Stage, State, decode_execution,
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
+from tests.seeds import examples
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -37,7 +38,7 @@ from workflow import codec
 from workflow.messages import Deciders, RetryPolicy, StepPolicy
 
 APPROVERS = codec.encode(["ann", "bob"])
-FAST = settings(max_examples=150, deadline=None)
+FAST = settings(max_examples=examples(150), deadline=None)
 
 
 POLICIES = [
@@ -332,7 +333,7 @@ def test_replaying_the_log_gives_an_equal_state(plan, script):
 @given(
     plans(), st.binary(min_size=20, max_size=300), st.lists(st.integers(0, 60), max_size=4), st.integers(0, 5)
 )
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 def test_what_the_store_holds_and_the_tail_of_the_log_give_an_equal_state(plan, script, flushes, slice_size):
     """Flushes begin at some entries and are encoded in slices while further entries are applied."""
     driver = Driver(plan, script)

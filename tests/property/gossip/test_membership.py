@@ -30,6 +30,7 @@ from gossip.messages import (
 )
 from gossip.seal import Keyring, Seal
 from gossip.settings import Settings
+from tests.seeds import examples
 from tests.unit.gossip.builders import address_of, alive, instance_of, membership, node
 
 NAMES = ("n1", "n2", "n3", "n4")
@@ -280,7 +281,7 @@ class Cluster(RuleBasedStateMachine):
 
 
 Cluster.TestCase.settings = settings(
-    max_examples=150, stateful_step_count=50, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=examples(150), stateful_step_count=50, deadline=None, suppress_health_check=list(HealthCheck)
 )
 TestCluster = Cluster.TestCase
 

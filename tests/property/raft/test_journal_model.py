@@ -19,6 +19,7 @@ from raft.errors import JournalDamaged
 from raft.journal import FileJournal, JournalSettings
 from raft.storage_api import KIND_CONFIG, Entry
 from tests.property.raft.simulated_disk import SimulatedCrash, SimulatedDisk
+from tests.seeds import examples
 
 SETTINGS = JournalSettings(segment_bytes=2048, reserve_bytes=256, cache_bytes_max=400, open_segments_max=4)
 
@@ -229,7 +230,7 @@ class JournalMachine(RuleBasedStateMachine):
 
 
 JournalMachine.TestCase.settings = hypothesis_settings(
-    max_examples=150, stateful_step_count=30, deadline=None
+    max_examples=examples(150), stateful_step_count=30, deadline=None
 )
 TestJournalModel = JournalMachine.TestCase
 

@@ -9,6 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.property.workflow import expression_twin as twin
+from tests.seeds import examples
 from workflow import codec
 from workflow.expressions import (
     EngineCrash,
@@ -218,7 +219,7 @@ def as_bytes(value: Any) -> bytes:
     return codec.encode(value)
 
 
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=examples(600), deadline=None)
 @given(text=texts, names=contexts)
 @example(text="isNull(item.nope) || true", names=(INPUT, VARIABLES[0]))
 @example(text="1/0 + foo(1)", names=(INPUT, VARIABLES[0]))
@@ -226,7 +227,7 @@ def test_conditions_agree(text: str, names: tuple[Any, dict[str, Any]]):
     assert ours(evaluate_condition, text, *names) == theirs(twin.condition, text, *names)
 
 
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=examples(600), deadline=None)
 @given(text=texts, names=contexts)
 @example(text="foo(1) +", names=(INPUT, VARIABLES[0]))
 @example(text="map(item.users, map(item.arr, item))", names=(INPUT, VARIABLES[0]))
@@ -241,7 +242,7 @@ def test_simple_conditions_agree(text: str, value: float):
     assert simple_condition(text, {"value": value}) == twin.simple(text, {"value": value})
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(data=st.binary(max_size=200), names=contexts)
 def test_random_bytes_have_an_answer(data: bytes, names: tuple[Any, dict[str, Any]]):
     text = data.decode("utf-8", "replace")
@@ -250,7 +251,7 @@ def test_random_bytes_have_an_answer(data: bytes, names: tuple[Any, dict[str, An
             evaluate(text, EvalContext(*names, CONTEXT, RESULTS))
 
 
-@settings(max_examples=100, deadline=2000)
+@settings(max_examples=examples(100), deadline=2000)
 @given(piece=loose, times=st.integers(1, 3000))
 def test_long_repetitions_end_soon(piece: str, times: int):
     text = (piece * times)[:60_000]

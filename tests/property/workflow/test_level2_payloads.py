@@ -10,6 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.state.program import Program
+from tests.seeds import examples
 from workflow.definition import LoadError
 from workflow.level2.shapes import DataField
 from workflow.level2.types import SHAPES
@@ -153,7 +154,7 @@ def try_payload(payload: Any) -> None:
             check_plan(plan)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(payloads(0))
 def test_a_payload_of_right_parts_gives_a_plan_that_holds_together_or_a_problem(
     payload: dict[str, Any],
@@ -161,7 +162,7 @@ def test_a_payload_of_right_parts_gives_a_plan_that_holds_together_or_a_problem(
     try_payload(payload)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(payloads(1))
 @example(one_step("context_variable", context_values="{{ inputs.v }}"))
 @example(one_step("context_variable", context_values=[{"value": "{{ inputs.v }}"}]))
@@ -171,7 +172,7 @@ def test_a_payload_with_wrong_parts_raises_nothing_but_a_load_error(payload: dic
     try_payload(json.dumps(payload))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(payloads(1), st.data())
 def test_a_payload_with_damaged_bytes_raises_nothing_but_a_load_error(
     payload: dict[str, Any], data: st.DataObject
@@ -182,7 +183,7 @@ def test_a_payload_with_damaged_bytes_raises_nothing_but_a_load_error(
     try_payload(bytes(text))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.binary(max_size=200))
 def test_random_bytes_raise_nothing_but_a_load_error(data: bytes) -> None:
     try_payload(b'{"language":2,"nodes":' + data)

@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.level2_rig import level2, results
+from tests.seeds import examples
 from workflow.errors import StepFailed
 from workflow.steps.base import RunState, Services, Step, StepType
 from workflow.values import Value
@@ -103,7 +104,7 @@ async def run(graph: Graph) -> dict[str, Any]:
         return results(view)
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(graphs())
 def test_a_step_gets_what_came_through_live_edges_in_the_order_of_the_file(graph: Graph) -> None:
     found = asyncio.run(run(graph))

@@ -10,6 +10,7 @@ from unittest.mock import patch
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from tests.seeds import examples
 from workflow.level2.formats import columns, csv_reading, csv_writing
 from workflow.level2.formats.csv_reading import read_csv
 from workflow.level2.formats.csv_writing import write_table
@@ -23,7 +24,7 @@ NAMES = ["first", "second", "third"]
 TEXTS = TableOptions(header=1, types={"*": "text"})
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(
     rows=ROWS,
     delimiter=st.sampled_from(csv_reading.DELIMITERS),
@@ -41,7 +42,7 @@ def test_what_pythons_csv_writes(rows: list[list[str]], delimiter: str, line_end
     assert found == [dict(zip(NAMES, row, strict=True)) for row in rows]
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(ROWS, st.sampled_from(csv_reading.DELIMITERS), st.sampled_from([1, 40, 1 << 14]))
 def test_what_format_writes(rows: list[list[str]], delimiter: str, block: int) -> None:
     table = [dict(zip(NAMES, row, strict=True)) for row in rows]
@@ -50,7 +51,7 @@ def test_what_format_writes(rows: list[list[str]], delimiter: str, block: int) -
         assert read_csv(text, TEXTS, delimiter=delimiter) == table
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=examples(500), deadline=None)
 @given(st.text('ab1,"\n ', min_size=1, max_size=20), st.sampled_from(["", "\r"]))
 @example('"a""b",""\n"",1\n\n"x\ny",2\n', "\r")
 def test_lines_that_are_split_all_at_once_are_what_csv_reads(text: str, before_line_end: str) -> None:
@@ -77,7 +78,7 @@ VALUES = (
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(
     st.lists(VALUES, max_size=6) | st.lists(st.floats(), max_size=6) | st.lists(CELLS, max_size=6),
     st.sampled_from([*csv_reading.DELIMITERS, ".", "e", "-"]),
@@ -90,7 +91,7 @@ def test_many_cells_are_written_as_each_alone(values: list[Any], delimiter: str,
     assert found == "".join(f"k{delimiter}{cells.text(value)}\n" for value in values)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(
     st.lists(
         st.from_regex(r"-?(0|[1-9][0-9]{0,20})(\.[0-9]{1,20})?", fullmatch=True)
@@ -116,7 +117,7 @@ def test_many_cells_are_numbers_where_each_alone_is_one(cells: list[str]) -> Non
         assert (column.is_text, list(found)) == (True, cells)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(
     st.lists(
         st.sampled_from(
