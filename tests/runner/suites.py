@@ -10,7 +10,11 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+from tests.runner import budget
+
 ROOT: Final = Path(__file__).resolve().parents[2]
+TRACED_CPU_S_MAX: Final = 3
+"""Coverage leaves out more expensive files, so that it fits into one shard. Its figures are therefore lower bounds."""
 _SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
 
 
@@ -62,7 +66,11 @@ def load(root: Path = ROOT) -> dict[str, Suite]:
                 )
             selected[shard.name].append(file)
     for suite in declared:
-        selected[suite.name] += [test for tier in suite.coverage_of for test in selected[tier]]
+        for tier in suite.coverage_of:
+            cpu_s = budget.recorded()[tier]
+            selected[suite.name] += [
+                file for file in selected[tier] if cpu_s.get(file, 0) <= TRACED_CPU_S_MAX
+            ]
     return {suite.name: replace(suite, selection=in_folder_order(selected[suite.name])) for suite in declared}
 
 
