@@ -89,7 +89,7 @@ def test_the_list_has_a_line_for_each_feature() -> None:
     )
     lines = {line.split()[0]: line for line in listed.stdout.splitlines()}
     assert lines.keys() == {feature.name for feature in node.features.features()}
-    assert "Small values under names" in lines["kv"]
+    assert lines["kv"] == transcribed()
     assert lines["kv"].split()[-3:] == ["/v1/kv", "thaiyyal-node", "kv"]
 
 

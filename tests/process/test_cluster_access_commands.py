@@ -16,8 +16,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.cluster_process import Cluster, running_cluster
+from tests.features.masking import mask_numbers
 from tests.issuer import Issuer, running_issuer
 from tests.node_process import run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -123,16 +125,16 @@ def test_every_node_plans_takes_shows_and_explains_rules(office: Office, at: str
     text = f"// put at {at}\n{RULES}"
     (office.directory / "shop.cedar").write_text(text)
     status, _, err = office.types("ada", "access rules plan shop.cedar", at)
-    assert (status, err.startswith("nothing would have been decided otherwise")) == (0, True), err
+    assert (status, mask_numbers(err)) == (0, transcribed())
     status, out, err = office.types("ada", "access rules put shop.cedar", at)
     assert (status, err, out.splitlines()[1]) == (
         0,
-        "3 rules for the tenant:\n",
+        transcribed(3),
         "payouts\tforbid\t1 of finance",
     )
     assert office.types("ada", "access rules show", at).out == text
     assert office.types("ada", "access why art workflows:write payout --role author", at).out == (
-        "when another agrees: rule payouts (1 of finance). Permitted by: role author in default\n"
+        transcribed("payouts", "1 of finance", "author", "default")
     )
 
 
@@ -140,10 +142,10 @@ def test_a_change_is_waited_for_while_another_agrees(office: Office) -> None:
     office.write_payout("2")
     with office.begun("art", "workflows register payout.json --wait") as waiting:
         request = awaited(waiting)
-        assert (
-            f"{request}\tart registers payout: 1 step changed\t" in office.types("fay", "decisions", "v1").out
-        )
-        assert office.types("fay", f"decisions agree {request}", "v2").err == f"{request}: done\n"
+        assert re.search(rf"{request}\tart\b.*\bpayout\b.*\b1\b", office.types("fay", "decisions", "v1").out)
+        assert office.types("fay", f"decisions agree {request}", "v2").err.replace(
+            request, "<request>"
+        ) == transcribed("<request>")
         assert ended(waiting)[:2] == (0, "payout version 2\n")
 
 
@@ -175,24 +177,20 @@ def test_what_was_urgent_is_a_warning_until_somebody_agrees(office: Office) -> N
 
 def test_a_secret_is_sent_again_when_another_has_agreed(office: Office) -> None:
     status, _, err = office.types("art", "secret set BANK", stdin="first-value")
-    assert (status, "run the same command again" in err) == (7, True), err
+    assert (status, err.replace(request_in(err), "<request>")) == (7, transcribed())
     request = request_in(err)
     shown = office.types("fay", f"decisions show {request}").out
-    assert ("call      PUT /v1/secrets/BANK\n" in shown, "first-value" in shown) == (True, False)
-    again = f"{request}: agreed, and not done yet: jwt:art has to run the same command again, within a day\n"
-    assert office.types("fay", f"decisions agree {request}")[::2] == (0, again)
+    assert ("PUT /v1/secrets/BANK\n" in shown, "first-value" in shown) == (True, False)
+    status, _, again = office.types("fay", f"decisions agree {request}")
+    assert (status, again.replace(request, "<request>")) == (0, transcribed("<request>", "jwt:art"))
     assert office.types("art", f"decisions wait {request}")[::2] == (0, again)
     assert office.cluster.leader().request("GET", "/v1/secrets")["secrets"] == []
     assert office.types("art", "secret set BANK", "v1", stdin="first-value").status == 0
     with office.begun("art", "secret set BANK --wait", stdin="second-value") as waiting:
         assert office.types("fay", f"decisions agree {awaited(waiting)}").status == 0
-        assert ended(waiting)[::2] == (0, "kept: steps read it by {{ secrets.BANK }}\n")
+        assert ended(waiting)[::2] == (0, transcribed("{{ secrets.BANK }}"))
     status, _, err = office.types("amy", "secret set BANK --urgent INC-813", stdin="third-value")
-    assert (status, "done, and needs the agreement of 1 of finance" in err, "kept: " in err) == (
-        0,
-        True,
-        True,
-    ), err
+    assert (status, re.sub(r"rq-\d+", "<request>", err)) == (0, transcribed("1 of finance", "secrets.BANK"))
 
 
 def test_an_approval_is_decided_by_two_of_its_approvers(office: Office) -> None:
@@ -203,7 +201,7 @@ def test_an_approval_is_decided_by_two_of_its_approvers(office: Office) -> None:
         assert office.types("ann", "decisions").out.startswith(f"{id}/boss\t")
         agree = f"decisions agree {id}/boss"
         assert office.types("eve", agree).status == 4
-        assert office.types("ann", agree, "v0").err.endswith("approved, and waits for more decisions\n")
+        assert office.types("ann", agree, "v0").err == transcribed()
         assert office.types("ann", agree, "v1").status == 4
         assert client.get(id).status == "waiting"
         assert office.types("bob", agree, "v2")[::2] == (0, f"{id}/boss: approved\n")

@@ -16,6 +16,7 @@ from tests.issuer import Issuer, running_issuer
 from tests.node_process import NodeProcess
 from tests.process.test_cluster_packages import source
 from tests.process.test_cluster_rules import Person, workflow
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal import SyncClient
@@ -103,9 +104,8 @@ def test_a_removal_that_waits_is_void_when_its_name_has_come_to_mean_another_ver
         _, waits = junior.ask(node, "DELETE", path)
         client.packages.remove("my-desk")
         client.packages.add([make_wheel(tmp_path, "my-desk", source("desk.say"), version="2")], wait_s=0)
-        assert "has changed since" in str(
-            finance.ask(node, "POST", f"/v1/decisions/{waits['request']}/agree")
-        )
+        _, decision = finance.ask(node, "POST", f"/v1/decisions/{waits['request']}/agree")
+        assert decision["outcome"] == transcribed()
         assert client.packages.get("my-desk").version == "2"
         for version in ({"language": 2, "nodes": [{"id": "a", "type": "desk.say"}]}, workflow("1")):
             client.register_workflow(version, workflow_id="desk")
@@ -200,7 +200,7 @@ def test_who_has_made_a_token_is_no_second_person_to_it(cluster: Cluster, issuer
     _, waits = writer.ask(node, "POST", "/v1/workflows", {"id": "wages", "workflow": workflow("1")})
     for who in (ada, reader):
         status, refused = who.ask(node, "POST", f"/v1/decisions/{waits['request']}/agree")
-        assert (status, "is a token that you have made" in refused["detail"]) == (403, True)
+        assert (status, refused["detail"]) == (403, transcribed())
     assert agree(node, Person(issuer, "fay", "finance"), waits)["status"] == "done"
     _, waits = reader.ask(
         node, "POST", "/v1/access/grants", {"role": "operator", "reason": "INC-812", "for_s": 1}
@@ -213,7 +213,7 @@ def test_who_has_made_a_token_is_no_second_person_to_it(cluster: Cluster, issuer
     id = node.request("POST", "/v1/executions", {"workflow": {"language": 2, "nodes": [step]}})["id"]
     decide = ("POST", f"/v1/executions/{id}/signals/approval:boss", {"payload": {"approved": True}})
     status, refused = ann.ask(node, *decide)
-    assert (status, "jwt:ada has made this token" in refused["detail"]) == (403, True)
+    assert (status, refused["detail"]) == (403, transcribed("jwt:ada"))
     assert (bob.ask(node, *decide)[0], Person(issuer, "ann", "authors").ask(node, *decide)[0] < 300) == (
         202,
         True,
@@ -228,7 +228,7 @@ def test_every_node_asks_for_a_fresh_login(cluster: Cluster, issuer: Issuer) -> 
         for path in ("/v1/executions", "/v1/kv"):
             status, refused = old.ask(node, "GET", path)
             assert (status, refused["code"]) == (401, "login_too_old")
-            assert "login of the last 900 s (rule fresh)" in refused["detail"]
+            assert refused["detail"] == transcribed("900 s", "fresh")
             assert fresh.ask(node, "GET", path)[0] == 200
 
 
@@ -261,5 +261,5 @@ def test_who_has_lost_a_group_or_every_role_is_known_so_to_the_next_leader(
     decision = agree(worker, fay, starts)
     assert (decision["status"], decision["outcome"]) == (
         "void",
-        "void: jwt:gus, who asked for this, is let in no more",
+        transcribed("jwt:gus"),
     )

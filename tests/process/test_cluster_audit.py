@@ -28,6 +28,7 @@ from tests.node_process import NodeProcess, node, run_cli
 from tests.seeds import fresh_seed
 from tests.small_disk import fill, mounted
 from tests.time_authority import TimeAuthority
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start, SyncClient
 
@@ -156,7 +157,7 @@ def check_bucket(store: Any, address: str) -> None:
             return super().read(size)
 
     shelf = shelf_at(address)
-    with pytest.raises(OSError, match="cannot be asked"):
+    with pytest.raises(OSError, check=transcribed()):
         shelf.put("a", Torn(b"torn"))
     assert shelf.read("a", 0, 9) is None
     assert [shelf.put("a", BytesIO(text)) for text in (b"first", b"second")] == [True, False]
@@ -183,8 +184,8 @@ def test_a_backup_names_segments_and_has_them_when_asked(tmp_path: Path) -> None
         eventually(lambda: rows_in(first) < 30, what="the rows are in their segment")
         plain = run_cli("backup", str(tmp_path / "plain"), node=first)
         whole = run_cli("backup", str(tmp_path / "whole"), "--with-audit", node=first)
-    assert f"{sealed} records of the audit log" in plain.stderr
-    assert "audit log" not in whole.stderr
+    assert re.search(rf"\b{sealed}\b.*--with-audit", plain.stderr, re.DOTALL)
+    assert "--with-audit" not in whole.stderr
     for name in ("plain", "whole"):
         assert (
             run_cli("restore", str(tmp_path / name), "--data-dir", str(tmp_path / f"of-{name}")).returncode

@@ -12,6 +12,7 @@ import pytest
 from cli.on_nodes import with_node_labels
 from tests.cluster_load import check_engines
 from tests.cluster_process import running_cluster
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
@@ -35,13 +36,13 @@ def test_each_version_runs_with_its_own_code_whichever_the_leader_has(tmp_path: 
         cluster.options = []
         client.register_workflow(order(41, "net", "fax", waits=True), workflow_id="order")
         waiting = client.start(workflow_id="order")
-        with pytest.raises(ApiError, match="no live node with code=42 has a step type 'mail'"):
+        with pytest.raises(ApiError, check=transcribed("code=42", "mail")):
             client.register_workflow(order(42, "gross", "mail"), workflow_id="order")
 
         cluster.add("v1", options=having(42))
         cluster.add("v2", options=having(42))
         cluster.wait_formed(voters=3, up=3)
-        with pytest.raises(ApiError, match="on nodes with code=42, step type price needs gross"):
+        with pytest.raises(ApiError, check=transcribed("code=42", "price", "gross")):
             client.register_workflow(order(42, "net", "mail"), workflow_id="order")
         for text, codes in [
             (order(42, "gross", "mail"), []),

@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import json
 import os
+import re
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -15,6 +16,7 @@ import pytest
 
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.regions_rig import Node, Rig, regions
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ClientError
 from thaiyyal.regions import Drill
@@ -142,7 +144,7 @@ def test_the_drill_of_the_leaders_region_reports_its_pause_leaves_no_write_in_do
         [],
     )
     assert drill["pause_s"] > 0
-    assert "nobody decided for" in drill["detail"]
+    assert f"{drill['pause_s']:.1f} s" in drill["detail"]
     assert rig.leader() is leader
     assert standing(rig) == before
     for node in rig.nodes.in_region("eu-west"):
@@ -150,10 +152,10 @@ def test_the_drill_of_the_leaders_region_reports_its_pause_leaves_no_write_in_do
         assert said.count('"drill.silent"') == 1
         assert "recover --single" not in said
     lost = [line for line in other.log_path.read_text().splitlines() if '"links.down"' in line]
-    assert any(leader.id in line and "no answer for" in line for line in lost), (
+    assert any(leader.id in line and re.search(r"\d s\b", json.loads(line)["reason"]) for line in lost), (
         "it was found out by a timeout"
     )
-    assert not [line for line in lost if "silent for a drill" in line]
+    assert not [line for line in lost if "drill" in json.loads(line)["reason"]]
 
 
 @soak
@@ -178,7 +180,7 @@ def test_in_a_drill_reads_are_repeated_nodes_that_restart_or_join_fall_silent_an
         begin(rig, "us-east", 600)
         assert drill_when(rig, leader, lambda drill: drill.tasks_repeated).tasks_repeated == 1
         assert client.wait(reading, timeout_s=60).status == "completed"
-        with pytest.raises(ClientError, match="only one drill runs at a time"):
+        with pytest.raises(ClientError, check=transcribed()):
             client.regions.drill("ap-south", for_s=10)
         with pytest.raises(OSError, match="503"):
             silent.ask("POST", "/v1/executions", {"workflow": {"language": 2, "nodes": [step]}}, timeout_s=30)
@@ -219,7 +221,7 @@ def test_a_drill_ends_early_when_a_voter_elsewhere_is_killed_although_nothing_ca
     assert victim.id in drill.reason
     with rig.client(rig.leader(), attempts_max=20) as client, pytest.raises(ClientError) as refused:
         client.regions.drill("eu-west", for_s=10)
-    assert f"2 of 5 voters would be left, and 3 are needed. Bring {victim.id} back" in str(refused.value)
+    assert str(refused.value).replace(victim.id, "<victim>") == transcribed(2, 5, 3, "<victim>")
 
 
 @soak
@@ -254,7 +256,7 @@ def test_a_drained_region_gives_up_the_leader_and_its_tasks_and_keeps_its_votes(
         eventually(lambda: client.regions.drain("eu-west").drained, what="it is drained")
         assert rig.leader().region == "us-east"
         eventually(lambda: client.regions.drain("eu-west").steps_waiting == 1, what="one waits")
-        with pytest.raises(ClientError, match="the last region that can lead"):
+        with pytest.raises(ClientError, check=transcribed()):
             client.regions.drain("us-east")
         assert other.ask("GET", "/v1/cluster")["voters"] == voters
         assert not sink.of(name)

@@ -120,7 +120,11 @@ def test_a_start_of_the_highest_priority_passes_a_backlog_of_the_lowest(cluster:
     """Each task takes a core's time of a slot; the nodes' workers would have taken all of them ahead."""
     work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
     low = started(cluster, [Start(workflow=work, priority=0) for _ in range(150)])
-    time.sleep(1.0)  # some of them have run: the leader knows how long they take
+    # The leader needs some results to know how long these tasks take.
+    with cluster.client(**PATIENT) as client:
+        eventually(
+            lambda: all(client.get(view.id).is_terminal for view in low[:10]), what="the first results"
+        )
     with cluster.client(**PATIENT) as client:
         began = time.monotonic()
         assert client.run(work, priority=9, timeout_s=60).status == "completed"

@@ -6,6 +6,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import re
 import threading
 import time
 from collections import Counter
@@ -23,6 +24,7 @@ from tests.cluster_load import Load, check_engines, check_logs, kill, restart
 from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Ledger, ledger
 from tests.node_process import NodeProcess, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import RetrySettings, Start
 
@@ -232,7 +234,7 @@ def test_a_killed_node_is_removed_and_ends_when_it_is_started_again(cluster: Clu
     try:
         assert worker.wait() == DATA_UNUSABLE
         said, *commands = worker.log_text().splitlines()[-4:]
-        assert f"{cluster.ids['w1']} was removed from its cluster" in said
+        assert said == transcribed(cluster.ids["w1"])
         assert [command.split()[0] for command in commands] == ["thaiyyal-node", "mv", "thaiyyal-node"]
         assert f"--data-dir {worker.data_dir}" in commands[-1]
         assert commands[-1].endswith(" --token TOKEN")
@@ -287,15 +289,7 @@ def test_a_bad_token_is_refused_with_what_to_do(cluster: Cluster, tmp_path: Path
     print(f"{kind}: {said.strip().splitlines()[-1]}")
     assert status in (2, CANNOT_START), said
     assert "Traceback" not in said
-    expected = {
-        "used": "used",
-        "expired": "expired",
-        "revoked": "token create",
-        "unknown": "token create",
-        "of another cluster": "not the one that the token is for",
-        "no token": "token",
-    }[kind]
-    assert expected in said, said
+    assert re.findall(r"^Error: .*", said, re.MULTILINE) == [transcribed()], said
     assert len(cluster.members()) == before
     assert secret not in said
 

@@ -14,6 +14,7 @@ from tests.features.migrations.play import LETTER, signal, value, write
 from tests.ledger import ledger
 from tests.marked import Person, flow, node_options, step
 from tests.node_process import run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
@@ -47,7 +48,7 @@ def test_marked_results_stay_sealed_and_mark_what_the_new_version_makes_of_them(
     assert (tried.returncode, "refused (port_unknown)" in tried.stdout) == (1, True), tried
     admin.register("letter", new)
     done = run_cli("workflows", "migrate", "letter", started["id"][-12:], "--to", "live", node=admin.node)
-    assert (done.returncode, done.stdout.splitlines()[0]) == (0, "letter: 1 of 1 moved to version 3"), done
+    assert (done.returncode, done.stdout.splitlines()[0]) == (0, transcribed("letter", 1, 3)), done
     assert admin.ended(started)["final_output"] == "Dear Zenobia"
     assert "Zenobia" not in json.dumps(admin.with_role("viewer").ended(started))
 

@@ -22,6 +22,7 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.door_rig import one_step, put_rules
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
 from tests.node_process import NodeProcess, node, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -106,8 +107,8 @@ def test_names_go_on_under_another_leader_and_a_worker_gets_none_of_what_it_does
         worker.kill()
         wanted = msgspec.msgpack.encode(Wanted((id, 0, (), 1), "pay_out", "bank"))
         name, key = asyncio.run(refusals(cluster, worker, (SIGN, wanted), (GIVE, key_of(before).encode())))
-        assert name == f"node {cluster.ids['w0']} does not run this attempt of execution {id}"
-        assert "does not answer names.give to a worker" in key
+        assert name == transcribed(cluster.ids["w0"], id)
+        assert key == transcribed("names.give")
         [record] = eventually(
             lambda: voter.request("GET", "/v1/audit?action=signName")["records"], what="a record"
         )

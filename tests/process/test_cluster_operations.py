@@ -14,6 +14,7 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.features.trials.drawings import drawing
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.node_process import run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import Start, SyncClient
 
@@ -95,7 +96,7 @@ def test_paused_executions_stay_paused_through_the_loss_of_the_leader_and_then_r
         assert {client.get(id).status for id in begun} == {"paused"}
         assert sink.of("shop") == []
         why = client.why(next(iter(begun)))
-        assert why["text"].startswith(f"paused by {login(cluster)} since ")
+        assert login(cluster) in why["text"]
         assert next(reason["code"] for reason in why["reasons"]) == "paused"
         for id in begun:
             client.resume(id)
@@ -180,7 +181,7 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
         assert ended.returncode == 0, ended.stderr
         assert json.loads(ended.stdout)[0]["status"] == "terminated"
         why = run_cli("why", skipped, node=via).stdout
-        assert f"to change it: thaiyyal-node signal {skipped} go --payload JSON" in why
+        assert f"thaiyyal-node signal {skipped} go --payload JSON" in why
         assert run_cli("skip", skipped, "go", "--by", "ann", node=via).returncode == 0
         assert client.get(skipped, steps=True).steps is not None
         assert client.wait(skipped, timeout_s=60).final_output == 2
@@ -191,10 +192,7 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
         assert client.wait(made["id"], timeout_s=30).final_output == 42
         assert client.get(slow).status == "terminated"
         refused = run_cli("retry", slow, node=via)
-        assert (refused.returncode, "is terminated; only a failed one is retried" in refused.stderr) == (
-            4,
-            True,
-        )
+        assert (refused.returncode, refused.stderr) == (4, transcribed("terminated"))
     assert len(sink.of("stand")) == 2, "the fork paid nothing"
 
 

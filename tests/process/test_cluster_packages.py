@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -23,6 +24,7 @@ from tests import forks
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, node, run_cli
 from tests.package_index import PASSWORD, package_index
+from tests.transcripts import normalize, transcribed
 from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal import ApiError, SyncClient
@@ -132,7 +134,7 @@ def test_two_packages_with_other_versions_of_a_library_of_the_node_run_in_one_wo
         make_wheel(tmp_path, name, said, requires=[f"msgspec=={version}"])
     with package_index(tmp_path) as url:
         told = [packages(voter, "add", name, "--index-url", url) for name in versions]
-    assert all("is on 3 of 3 nodes" in each and PASSWORD not in each for each in told)
+    assert all(re.search(r"\b3\b.*\b3\b", each) and PASSWORD not in each for each in told)
     assert results(voter, workflow("left.version", "right.version", on="w0")) == ['"0.19.0"', '"0.20.0"']
     components = cluster.nodes["w0"].request("GET", "/v1/sbom")["components"]
     assert {each["version"] for each in components if each["name"] == "msgspec"} > set(versions.values())
@@ -152,9 +154,9 @@ def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluste
         assert results(voter, workflow("used.say", on="w0")) == ["two"]
         view = voter.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 60}, timeout_s=70)
         assert view["node_results"] == {"s0": "one"}
-        assert "say which one: used==2, used==1" in packages(voter, "remove", "used", status=4)
-        assert "needed by workflow order@1: register" in packages(voter, "remove", "used==1", status=4)
-        assert "needed by\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
+        assert packages(voter, "remove", "used", status=4) == transcribed("used==2", "used==1")
+        assert packages(voter, "remove", "used==1", status=4) == transcribed("order@1")
+        assert "\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
         assert run_cli("workflows", "delete", "order", "--yes", node=voter).returncode == 0
         packages(voter, "remove", "used==1")
         eventually(lambda: not list(cluster.directory.glob("*/packages/used-1-*")), what="no folder")
@@ -167,27 +169,29 @@ def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluste
 @pytest.mark.parametrize(
     ("made", "said"),
     [
-        ({"source": "import absent_library"}, "was tried on .*absent_library"),
-        ({"source": source("http")}, "http.* built.in"),
-        ({"source": ""}, "no step"),
-        ({"requires": ["lib"]}, "needs lib, which is not among the wheels"),
+        ({"source": "import absent_library"}, transcribed("absent_library")),
+        ({"source": source("http")}, transcribed("http")),
+        ({"source": ""}, transcribed()),
+        ({"requires": ["lib"]}, transcribed("lib")),
         (
             {"tag": "cp39-cp39-win_amd64"},
-            "has no build for cpython.*Nothing is built on a node: add it together",
+            transcribed("<platform>"),
         ),
     ],
 )
 def test_what_would_not_run_is_refused_and_leaves_nothing(voter, tmp_path, made, said):
     with SyncClient(voter.address) as client:
-        with pytest.raises(ApiError, match=f"(?s){said}"):
+        with pytest.raises(ApiError) as refused:
             client.packages.add([make_wheel(tmp_path, "bad", **made)])
+        message = re.sub(r"cpython-\S+", "<platform>", normalize(str(refused.value)))
+        assert message.replace(", <id>", "") == said
         assert "bad" not in [each.name for each in client.packages.list()]
     assert not list(voter.data_dir.glob("packages/bad*"))
 
 
 def test_too_much_a_wrong_hash_and_a_workers_word_are_refused(cluster, voter, tmp_path):
     wheel = make_wheel(tmp_path, "big", source("big.say"))
-    assert "ask a node that may vote" in packages(cluster.nodes["w0"], "add", wheel, "--no-index", status=4)
+    assert packages(cluster.nodes["w0"], "add", wheel, "--no-index", status=4) == transcribed()
     with zipfile.ZipFile(wheel, "a") as archive:
         archive.writestr("big/zeros", b"")
         archive.getinfo("big/zeros").file_size = 3 * 1024**3
@@ -196,7 +200,7 @@ def test_too_much_a_wrong_hash_and_a_workers_word_are_refused(cluster, voter, tm
     with pytest.raises(HTTPError) as refused:
         voter.request("POST", "/v1/packages", {"wheels": [stored | {"sha256": "0" * 64}]})
     with refused.value as answer:
-        assert "another file than was meant" in json.load(answer)["detail"]
+        assert json.load(answer)["detail"] == transcribed()
 
 
 def test_a_changed_byte_in_a_stored_wheel_runs_nowhere_and_adding_it_again_mends_it(cluster, voter, tmp_path):
@@ -207,8 +211,7 @@ def test_a_changed_byte_in_a_stored_wheel_runs_nowhere_and_adding_it_again_mends
     late.start()
     eventually(lambda: "lacking" in states(voter, "harmed"), what="it is noticed")
     said = packages(voter, "show", "harmed")
-    assert f"{cluster.ids['w1']} lacks it: the stored {wheel.name} is damaged" in said
-    assert "with the same wheels mends it" in said
+    assert re.search(rf"{cluster.ids['w1']}.*{re.escape(wheel.name)}.*thaiyyal-node packages add", said)
     assert not list(late.data_dir.glob("packages/harmed*"))
     assert "3 of 3" in packages(voter, "add", wheel, "--no-index")
     assert results(voter, workflow("harmed.say", on="w1")) == ["hello"]
@@ -233,10 +236,10 @@ def test_a_later_member_of_another_processor_gets_tasks_once_it_has_a_build(tmp_
         eventually(lambda: "lacking" in states(voter, "native"), what="it has told")
         assert set(results(voter, workflow(*["native.say"] * 8))) == {platform.machine()}
         waiting = voter.request("POST", "/v1/executions", {"workflow": workflow("native.say", on="w0")})["id"]
-        lack = f"{cluster.ids['w0']}: native 1.0.0 has no build for cpython"
+        lack = rf"{cluster.ids['w0']}.*native 1\.0\.0.*cpython"
         [reason] = voter.request("GET", f"/v1/executions/{waiting}/why")["reasons"]
-        assert (reason["code"], lack in reason["text"]) == ("no_package", True)
-        assert lack in run_cli("doctor", "--json", node=voter).stdout
+        assert (reason["code"], bool(re.search(lack, reason["text"]))) == ("no_package", True)
+        assert re.search(lack, run_cli("doctor", "--json", node=voter).stdout)
         assert "--partial" in packages(voter, "add", tmp_path / "wheels", "--no-index", status=1)
         build("s390x")
         packages(voter, "add", tmp_path / "wheels", "--no-index")

@@ -15,6 +15,7 @@ import pytest
 from tests.cluster_process import Cluster
 from tests.node_process import ROOT, NodeProcess, node, run_cli
 from tests.proxy_rig import NGINX, Nginx, running_behind_nginx, running_nginx
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import Client
 from thaiyyal.credentials import local_access
@@ -167,4 +168,4 @@ async def test_big_bodies_and_long_tokens_come_through_the_documented_proxy(
     request = Request(f"{proxy.address}/v1/whoami", headers={"Authorization": "Bearer " + "t" * 16 * 1024})
     with pytest.raises(HTTPError) as refused:
         urlopen(request, timeout=30, context=proxy.trusted)
-    assert json.load(refused.value)["detail"] == "the token is none that this node knows"
+    assert json.load(refused.value)["detail"] == transcribed()

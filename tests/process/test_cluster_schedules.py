@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.cluster_process import Cluster, running_cluster
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
@@ -65,7 +66,7 @@ def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
     )
     assert len(command("schedules", "put", "nightly", str(file))["next"]) == 5
     year = command("schedules", "next", "nightly", "--until", str(today + timedelta(days=366)))["items"]
-    assert any("does not exist" in each.get("note", "") for each in year)
+    assert sorted({each["note"] for each in year if each.get("note")}) == [transcribed()] * 2
     command("schedules", "pause", "nightly")
     command("schedules", "resume", "nightly")
     assert command("schedules", "run", "nightly")["status"] == "completed"
@@ -90,7 +91,7 @@ def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
 
 def test_inputs_that_the_workflow_does_not_take_are_refused_at_once(cluster: Cluster) -> None:
     """And not at two in the morning."""
-    with cluster.client() as client, pytest.raises(ApiError, match="'to' must be of type string"):
+    with cluster.client() as client, pytest.raises(ApiError, check=transcribed("'to'", "string")):
         client.schedules.put("lacks", {"workflow": "report", "when": {"cron": "@daily"}, "inputs": {"to": 5}})
 
 

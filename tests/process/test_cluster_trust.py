@@ -59,7 +59,7 @@ def test_commands_of_the_node_s_user_go_on_after_the_ca_was_replaced(tmp_path: P
     with node(tmp_path / "data", "--slots", "1", "--api-tls") as alone:
         for arguments in (["cert", "rotate-ca"], ["status"]):
             ran = run_cli(*arguments, node=alone)
-            assert (ran.returncode, "not trusted" in ran.stderr) == (0, False), ran.stderr
+            assert (ran.returncode, "CERTIFICATE_VERIFY_FAILED" in ran.stderr) == (0, False), ran.stderr
 
 
 def test_no_request_fails_while_certificates_renew_the_ca_is_replaced_and_a_node_is_revoked(

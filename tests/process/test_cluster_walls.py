@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -59,7 +60,7 @@ def test_a_node_without_walls_gets_no_python_step_and_all_say_why(cluster: Clust
     assert voter.request("GET", f"/v1/executions/{id}?wait_s=25")["final_output"] == 3
     shown = run_cli("members", node=voter)
     assert [line.split("\t")[-2] for line in shown.stdout.splitlines()] == ["no", "yes"]
-    assert f"no walls on {voter_id[:6]}" in shown.stderr
+    assert re.search(rf"{voter_id[:6]}.*\bbwrap\b", shown.stderr)
 
 
 def test_a_change_of_rules_reaches_an_attempt_on_a_worker_that_gets_no_further_task(cluster: Cluster) -> None:

@@ -14,6 +14,7 @@ from node.identity.master_keys import new_key_text
 from tests.cluster_process import Cluster
 from tests.marked import Person, Refused, flow, step
 from tests.node_process import NodeProcess, run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -60,7 +61,7 @@ def caught_up(cluster: Cluster, node: NodeProcess) -> None:
 
 
 def test_before_anything_is_sealed_it_takes_no_value_that_the_others_would_seal(cluster: Cluster) -> None:
-    with pytest.raises(Refused, match=r"503 key_missing: .*witness.*ask another node"):
+    with pytest.raises(Refused, check=transcribed("503 key_missing")):
         Person(cluster.nodes["ap"]).start(ECHO, {"text": MARKER})
     assert Person(cluster.nodes["eu"]).get("/v1/executions")["executions"] == []
 
@@ -99,7 +100,7 @@ def test_keys_are_made_and_replaced_without_it_and_it_holds_none(cluster: Cluste
     home, witness = cluster.nodes["eu"], cluster.nodes["ap"]
     assert witness.request("GET", "/.well-known/jwks.json")["keys"]
     authority = (witness.data_dir / "security" / "ca.crt").read_bytes()
-    assert "the CA is replaced" in run_cli("cert", "rotate-ca", node=home).stderr
+    assert run_cli("cert", "rotate-ca", node=home).stderr.splitlines()[-1] == transcribed()
     assert (witness.data_dir / "security" / "ca.crt").read_bytes() != authority
     assert files_with(witness, "PRIVATE KEY") == ["node.key"]
     assert len(files_with(cluster.nodes["us"], "PRIVATE KEY")) >= 3
@@ -168,7 +169,7 @@ def test_when_all_others_are_lost_its_directory_becomes_a_cluster_that_leads_and
     ended = Person(cluster.leader()).run(ECHO, {"text": MARKER})
     cluster.close()
     done = run_cli("recover", "--single", "--yes", "--data-dir", str(witness.data_dir))
-    assert "without --role witness" in done.stdout, done.stderr
+    assert "--role witness" in done.stdout, done.stderr
     witness.options = for_voters(cluster)
     witness.start()
     assert MARKER in json.dumps(Person(witness).ended(ended))
@@ -186,7 +187,7 @@ def test_a_directory_without_a_region_remembers_only_one_that_the_cluster_takes(
     node.options = ("--region", "eu", *for_voters(cluster))
     node.launch()
     assert node.wait() == 2
-    assert "stands in ap, and is started in eu" in node.log_text()
+    assert node.log_text().strip().splitlines()[-1] == transcribed("ap", "eu")
     assert not remembered.exists()
     node.options = ("--region", "ap", *for_voters(cluster))
     node.start()

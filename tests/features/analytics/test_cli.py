@@ -6,6 +6,7 @@ import csv
 import io
 import json
 import os
+import re
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -16,8 +17,10 @@ import pytest
 from cli.main import main
 from tests import forks
 from tests.features.analytics.hands import QUICK, processes, rows
+from tests.features.masking import mask_numbers
 from tests.node_process import node
 from tests.terminal import copied, on_terminal
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Result
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start
@@ -101,42 +104,49 @@ def test_a_comparison_says_first_that_it_is_slower_and_then_in_which_step(analyt
     status, out, err = analytics("compare", "order", "--versions", "1,2")
     first, second = out.splitlines()[:2]
     assert status == 0
-    assert first.startswith("version 2 of order is slower: a mean of ")
-    assert "charge: an attempt takes " in second
-    assert "no difference can be told" in next(line for line in out.splitlines() if line.startswith("failed"))
-    assert "complete until 20" in err
-    assert "complete until" not in out
+    failed = next(line for line in out.splitlines() if line.startswith("failed"))
+    assert re.search(r"\b2\b.*\border\b", first)
+    assert mask_numbers(first) == transcribed()
+    assert mask_numbers(second) == transcribed("charge")
+    assert failed == transcribed()
+    assert err == transcribed()
+    assert err.splitlines()[-1] not in out
 
 
 def test_time_and_paths_name_the_step_and_fold_the_loop(analytics):
     lines = analytics("time", "order", "--last", "1h", "--version", "2").out.splitlines()
-    assert lines[0].startswith(f"order, version 2: {SIDE} executions since ")
+    assert lines[0] == transcribed("order", 2, SIDE)
     steps = lines[next(at for at, line in enumerate(lines) if line.startswith("STEP")) + 1 :]
-    assert (steps[0].split()[0], "waiting outside" in steps[0]) == ("charge", True)
+    assert (steps[0].split()[0], mask_numbers(steps[0])) == ("charge", transcribed())
     _, out, err = analytics("paths", "order", "--limit", "1")
     usual, rare = (line.split("\t") for line in out.splitlines())
     assert (usual[0], usual[-1]) == (str(2 * SIDE - 2), "check > charge > each > item ×2–3")
-    assert (rare[0], rare[2], "1 rare path" in rare[-1]) == ("2", "2", True)
+    assert (rare[0], rare[2], rare[-1]) == ("2", "2", transcribed(1))
     assert "thaiyyal-node analytics paths order --limit 2" in err
 
 
 @pytest.mark.parametrize(
     ("arguments", "hint"),
     [
-        ("time Ordr", "did you mean 'order'?"),
-        ("compare ordr", "did you mean 'order'?"),
-        ("anomalies ordr", "did you mean 'order'?"),
-        ("paths order@2", "order --version 2"),
-        ("paths order --until 2020-01-01", f"order has {2 * SIDE} executions from "),
-        ("time order --version 7", "leave out --version"),
-        ("compare order --periods 2019-11,2019-12", "no executions from 2019-11-01 00:00 to 2019-12-01"),
-        ("anomalies order", "to judge"),
+        ("time Ordr", transcribed("'order'")),
+        ("compare ordr", transcribed("'order'")),
+        ("anomalies ordr", transcribed("'order'")),
+        ("paths order@2", transcribed("order --version 2")),
+        ("paths order --until 2020-01-01", transcribed("order", 2 * SIDE)),
+        ("time order --version 7", transcribed("--version")),
+        ("compare order --periods 2019-11,2019-12", transcribed("2019-11-01", "2019-12-01")),
     ],
 )
 def test_an_empty_answer_says_what_to_try(analytics, arguments, hint):
     status, out, err = analytics(*arguments.split())
     assert (status, out) == (0, "")
-    assert hint in err
+    assert err == hint
+
+
+def test_anomalies_without_enough_history_point_to_a_comparison(analytics):
+    status, out, err = analytics("anomalies", "order")
+    assert (status, out) == (0, "")
+    assert "thaiyyal-node analytics compare" in err
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
@@ -187,28 +197,28 @@ def test_on_a_narrow_terminal_no_cell_is_cut_and_none_paints_it(served):
 @pytest.mark.parametrize(
     ("arguments", "expected", "text"),
     [
-        (["sql"], 2, "give one of these"),
-        (["sql", "select 1", "--saved", "x"], 2, "give one of these"),
-        (["sql", "-"], 2, "standard input is empty"),
-        (["sql", "missing.sql"], 2, "missing.sql: No such file"),
-        (["sql", "select 1", "--csv", "--json"], 2, "not both"),
-        (["sql", "select $w"], 4, "--param NAME=VALUE"),
-        (["sql", "select (chr(27) || '[2J')::int"], 4, "Could not convert"),
-        (["sql", "from range(10001)"], 4, "answer_rows_max"),
-        (["sql", "--saved", "none"], 4, "`thaiyyal-node analytics query list`"),
-        (["tables", "step"], 2, "did you mean 'steps'?"),
-        (["compare", "order", "--versions", "3"], 2, "such as 3,4"),
-        (["time", "order", "--last", "7"], 4, "--last: "),
-        (["goal", "put", "order", "--share", "99"], 2, "write 99% or 0.99"),
-        (["goal", "put", "order", "--share", "100%"], 2, "room for some misses"),
-        (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, "from 1h to 366d"),
-        (["goal", "--node", "127.0.0.1:1", "delete", "order"], 2, "options stand behind `delete`"),
+        (["sql"], 2, transcribed()),
+        (["sql", "select 1", "--saved", "x"], 2, transcribed()),
+        (["sql", "-"], 2, transcribed()),
+        (["sql", "missing.sql"], 2, transcribed("missing.sql")),
+        (["sql", "select 1", "--csv", "--json"], 2, transcribed()),
+        (["sql", "select $w"], 4, transcribed("--param NAME=VALUE")),
+        (["sql", "select (chr(27) || '[2J')::int"], 4, transcribed("Could not convert")),
+        (["sql", "from range(10001)"], 4, transcribed("answer_rows_max")),
+        (["sql", "--saved", "none"], 4, transcribed("thaiyyal-node analytics query list")),
+        (["tables", "step"], 2, transcribed("steps")),
+        (["compare", "order", "--versions", "3"], 2, transcribed("3,4")),
+        (["time", "order", "--last", "7"], 4, transcribed("--last")),
+        (["goal", "put", "order", "--share", "99"], 2, transcribed("99%", "0.99")),
+        (["goal", "put", "order", "--share", "100%"], 2, transcribed()),
+        (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, transcribed("1h", "366d")),
+        (["goal", "--node", "127.0.0.1:1", "delete", "order"], 2, transcribed("delete")),
     ],
 )
 def test_what_is_wrong_is_said_with_its_status(analytics, arguments, expected, text):
     status, out, err = analytics(*arguments)
     assert (status, out, "\x1b" in err) == (expected, "", False)
-    assert text in err
+    assert err == text
 
 
 def test_tables_workflows_and_status_say_what_there_is(analytics):
@@ -217,7 +227,8 @@ def test_tables_workflows_and_status_say_what_there_is(analytics):
         "steps",
         "waits",
     ]
-    assert "queued_s\tDOUBLE\tWaiting for a worker" in analytics("tables", "Steps").out
+    columns = analytics("tables", "Steps").out.splitlines()
+    assert [line for line in columns if line.startswith("queued_s\tDOUBLE\t")] == [transcribed()]
     assert f"order\t{2 * SIDE}\t" in analytics("workflows").out
     [voter] = analytics("status").out.splitlines()
     assert int(voter.split("\t")[2]) >= 2 * SIDE
@@ -228,12 +239,12 @@ def test_a_goal_that_burns_is_listed_and_doctor_names_it(analytics, command):
     goal = json.loads(analytics("goal", "put", "order", *terms, "--json").out)
     assert (goal["within_s"], goal["share"], goal["over_s"]) == (0.5, 0.999, 28 * 86400)
     assert analytics("goal").out.split("\t")[:3] == ["order", "burning", "99.9 % in 500ms, 28d"]
-    assert f"of {2 * SIDE} executions have met it" in analytics("goal", "show", "order").out
+    assert re.search(rf"\b{2 * SIDE}\b", analytics("goal", "show", "order").out)
     [found] = checks(command, "goals")
-    assert (found["verdict"], found["text"].startswith("order burns: ")) == ("warn", True)
+    assert (found["verdict"], mask_numbers(found["text"])) == ("warn", transcribed("order"))
     assert "thaiyyal-node analytics goal show order" in found["what_to_do"]
     assert analytics("goal", "delete", "order").status == 0
-    assert "no goals yet" in analytics("goal", "list").err
+    assert analytics("goal", "list").err == transcribed()
 
 
 def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(analytics, tmp_path):
@@ -246,7 +257,7 @@ def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(anal
     ]
     file = tmp_path / "week.json"
     file.write_text(json.dumps({"titel": "Week", "panels": panels}))
-    assert "did you mean 'title'?" in analytics("dashboard", "put", "week", str(file)).err
+    assert analytics("dashboard", "put", "week", str(file)).err == transcribed("title")
     file.write_text(json.dumps({"title": "Week", "panels": panels}))
     assert analytics("dashboard", "put", "week", str(file)).status == 0
     assert json.loads(analytics("dashboard", "show", "week", "--definition").out) == json.loads(
@@ -259,7 +270,7 @@ def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(anal
     assert [
         analytics(what, "delete", name).status for what, name in (("dashboard", "week"), ("query", "ends"))
     ] == [0, 0]
-    assert "no saved queries yet" in analytics("query", "list").err
+    assert analytics("query", "list").err == transcribed()
 
 
 def test_the_client_has_lists_whole(served, orders, monkeypatch):
@@ -289,5 +300,5 @@ def test_a_query_that_has_ended_its_process_is_not_sent_again(served):
         eventually(is_running, what="it runs")
         for pid in readers:
             os.kill(pid, signal.SIGKILL)
-        with pytest.raises(ApiError, match="has ended"):
+        with pytest.raises(ApiError, check=transcribed()):
             doomed.result()

@@ -53,7 +53,7 @@ def compared(folder, capsys, before, after):
 
 def test_bigger_orders_are_not_called_a_slower_step(tmp_path, capsys):
     first, cause, mix = compared(tmp_path, capsys, [("item", 1)] * 2, [("item", 1)] * 5)
-    assert first.startswith("order is slower")
+    assert first == transcribed("order")
     assert cause == transcribed("5", "2")
     assert mix == transcribed()
 
@@ -61,7 +61,7 @@ def test_bigger_orders_are_not_called_a_slower_step(tmp_path, capsys):
 def test_causes_stand_by_their_size_and_a_trifle_is_left_out(tmp_path, capsys):
     before, after = [("log", 0.01), ("pay", 1)], [("log", 0.02), ("pay", 2), ("fraud", 3)]
     _, first, second = compared(tmp_path, capsys, before, after)
-    assert first.endswith("s  fraud is new")
+    assert first == transcribed("fraud")
     assert second == transcribed("pay")
 
 
@@ -148,7 +148,7 @@ def test_an_anomaly_has_its_numbers_and_without_a_past_none_is_denied(capsys):
     slow = Anomaly("order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x1", 9.0)], Release(4, 3, 1.8e9))
     print_anomalies(shown.anomalies_object(Anomalies([slow], 1, 168, 0)))
     title, numbers, slowest = capsys.readouterr().out.splitlines()
-    assert title == "order: pay was slower from 2027-01-15 08:00 to 2027-01-15 09:00 UTC"
+    assert title == transcribed("order", "pay", "2027-01-15 08:00", "2027-01-15 09:00")
     assert (numbers, slowest) == (transcribed("4"), "  x1  9 s")
     print_anomalies(shown.anomalies_object(Anomalies([], 0, 0, 5)))
     assert capsys.readouterr().err == transcribed()

@@ -11,6 +11,7 @@ import pytest
 
 from node.identity.master_keys import new_key_text
 from tests.node_process import node
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
@@ -92,9 +93,7 @@ def test_a_burn_starts_workflows_that_declare_no_inputs_or_others_and_shows_in_t
 
     told, plain = eventually(started, every_s=1.0, what="both starts")
     assert (told["status"], plain["status"]) == ("completed", "completed")
-    assert "team: The goal other burns: 3 of 4 executions of order have missed it within 1h" in json.dumps(
-        told
-    )
+    assert told["final_output"] == transcribed("team: ", "other", 3, 4, "order", "1h")
 
     def metrics():
         with urlopen(served.address + "/metrics", timeout=30) as answer:
@@ -127,21 +126,21 @@ def test_an_execution_that_is_too_late_is_one_miss_before_and_after_its_end(serv
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        ({"share": 99}, "as 0.99 for 99 %"),
-        ({"share": 1}, "no budget"),
-        ({"over_s": 60}, "over_s"),
-        ({"within_s": 0}, "within_s"),
-        ({"workflow": "odrer"}, "404 no workflow 'odrer'"),
-        ({"notify": "nobody"}, "404 no workflow 'nobody'"),
-        ({"notify": "order@7"}, "version 7"),
-        ({"notify": "@7"}, "names no workflow"),
-        ({"notify": "order"}, "input 'by' is required"),
+        ({"share": 99}, transcribed("0.99")),
+        ({"share": 1}, transcribed()),
+        ({"over_s": 60}, transcribed("over_s")),
+        ({"within_s": 0}, transcribed("within_s")),
+        ({"workflow": "odrer"}, transcribed("404", "odrer")),
+        ({"notify": "nobody"}, transcribed("404", "nobody")),
+        ({"notify": "order@7"}, transcribed(7)),
+        ({"notify": "@7"}, transcribed()),
+        ({"notify": "order"}, transcribed("'by'")),
     ],
 )
 def test_a_goal_that_could_not_work_is_refused(served, body, words):
     ann = Person(served, "wrong")
     ann.register(order=DIVIDES)
-    assert words in ann.refused("PUT", f"{GOALS}/order", {"share": 0.99, **body})
+    assert ann.refused("PUT", f"{GOALS}/order", {"share": 0.99, **body}) == words
     assert ann.names(GOALS) == []
 
 
@@ -158,7 +157,7 @@ def test_rules_hide_goals_with_their_workflows_and_bar_notifying_what_one_may_no
     admin.do("PUT", "/v1/access/rules", {"text": rules})
     assert ann.names(GOALS) == ["order"]
     for method, body in (("GET", None), ("DELETE", None), ("PUT", {"workflow": "order", "share": 0.5})):
-        assert ann.refused(method, f"{GOALS}/wages", body).startswith("404 there is no goal")
+        assert ann.refused(method, f"{GOALS}/wages", body) == transcribed(404)
     assert ann.refused("PUT", f"{GOALS}/mine", {"workflow": "wages", "share": 0.5}).startswith("404")
     assert ann.refused("PUT", f"{GOALS}/order", {"share": 0.5, "notify": "pager"}).startswith("403")
     assert ann.do("PUT", f"{GOALS}/order", {"share": 0.5})["standing"]["met"] == 1
@@ -217,7 +216,7 @@ def test_a_saved_query_is_its_tenants_and_stays_while_a_dashboard_shows_it(serve
     board = ann.do("PUT", f"{DASHBOARDS}/week", {"panels": panels})
     assert viewer.do("GET", DASHBOARDS)["items"] == [board]
     assert ann.do("PUT", f"{DASHBOARDS}/week", {"panels": board["panels"]}) == board
-    assert "409 the query 'all' is shown by the dashboard week" in ann.refused("DELETE", f"{QUERIES}/all")
+    assert ann.refused("DELETE", f"{QUERIES}/all") == transcribed(409, "all", "week")
     ann.do("DELETE", f"{DASHBOARDS}/week")
     ann.do("DELETE", f"{QUERIES}/all")
     assert (ann.names(DASHBOARDS), ann.names(QUERIES)) == ([], ["one"])
@@ -228,21 +227,25 @@ def test_a_saved_query_is_its_tenants_and_stays_while_a_dashboard_shows_it(serve
 @pytest.mark.parametrize(
     ("path", "body", "words"),
     [
-        (f"{QUERIES}/q", {"sql": "select nothing from steps"}, "422 sql: Binder Error"),
-        (f"{QUERIES}/q", {"sql": "select 1\0; drop view steps"}, "422 sql:"),
-        (f"{QUERIES}/a%20b", {"sql": "select 1"}, "name: is a letter"),
-        (f"{DASHBOARDS}/d", {"panels": [{"title": "", "query": "q"}]}, "panels[0].query: there is no saved"),
-        (f"{DASHBOARDS}/d", {"panels": [{"title": ""}]}, "one of the two"),
-        (f"{DASHBOARDS}/d", {"panels": [{"title": "", "sql": "select 1", "show": "pie"}]}, "pie"),
-        (f"{DASHBOARDS}/d", {"panels": [{"title": "", "sql": "select 1"}] * 25}, "24"),
+        (f"{QUERIES}/q", {"sql": "select nothing from steps"}, transcribed(422, "sql", "Binder Error")),
+        (f"{QUERIES}/q", {"sql": "select 1\0; drop view steps"}, transcribed(422, "sql")),
+        (f"{QUERIES}/a%20b", {"sql": "select 1"}, transcribed("name")),
+        (f"{DASHBOARDS}/d", {"panels": [{"title": "", "query": "q"}]}, transcribed("panels[0].query")),
+        (f"{DASHBOARDS}/d", {"panels": [{"title": ""}]}, transcribed()),
+        (
+            f"{DASHBOARDS}/d",
+            {"panels": [{"title": "", "sql": "select 1", "show": "pie"}]},
+            transcribed("pie"),
+        ),
+        (f"{DASHBOARDS}/d", {"panels": [{"title": "", "sql": "select 1"}] * 25}, transcribed("24")),
         (
             f"{DASHBOARDS}/d",
             {"panels": [{"title": "", "sql": s} for s in ("from steps", "x")]},
-            "panels[1].sql",
+            transcribed("panels[1].sql"),
         ),
     ],
 )
 def test_what_could_not_be_shown_is_not_saved(served, path, body, words):
     ann = Person(served, "unsaved")
-    assert words in ann.refused("PUT", path, body)
+    assert ann.refused("PUT", path, body).splitlines()[0] == words
     assert ann.names(QUERIES) == ann.names(DASHBOARDS) == []

@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import re
 import socket
 from types import SimpleNamespace
 from urllib.parse import urlsplit
@@ -20,6 +21,7 @@ from tests.features.analytics.exchange_rig import REPAIRS, send
 from tests.features.analytics.hands import processes, rows
 from tests.node_process import node as running
 from tests.node_process import run_cli
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
 
@@ -66,18 +68,15 @@ def test_a_log_is_in_the_tables_from_its_import_until_it_is_replaced_or_deleted(
 
 
 def test_the_commands_import_and_export_and_leave_no_file_that_is_not_whole(node, tmp_path):
-    assert (
-        "log/repairs has 4 cases with 17 events"
-        in run_cli("analytics", "import", str(REPAIRS), node=node).stderr
-    )
+    assert run_cli("analytics", "import", str(REPAIRS), node=node).stderr == transcribed("log/repairs", 4, 17)
     assert "log/repairs" in run_cli("analytics", "logs", "list", node=node).stdout
     file = tmp_path / "again.xes"
     export = ("analytics", "export", "log/repairs", "-o", str(file))
     refused = run_cli(*export, "--table", "steps", node=node)
     assert (refused.returncode, list(tmp_path.iterdir())) == (4, [])
     unknown = run_cli(*export[:-1], str(tmp_path / "again.xlsx"), node=node)
-    assert ("no format for .xlsx" in unknown.stderr, list(tmp_path.iterdir())) == (True, [])
-    assert "4 cases, 12 events" in run_cli(*export, node=node).stderr
+    assert (unknown.stderr, list(tmp_path.iterdir())) == (transcribed(".xlsx"), [])
+    assert re.search(r"\b4\b.*\b12\b", run_cli(*export, node=node).stderr)
     assert file.read_text().count("<event>") == 12
     assert run_cli("analytics", "logs", "delete", "log/repairs", node=node).returncode == 0
 

@@ -14,6 +14,7 @@ from node.features.analytics.insights.anomalies import Anomalies, Anomaly
 from node.features.analytics.insights.shown import SCHEMAS, anomalies_object
 from node.features.analytics.insights.unusual import Finding, Release
 from tests.node_process import node
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
@@ -107,7 +108,7 @@ def test_a_comparison_is_of_the_last_week_and_the_one_before_unless_it_is_told(g
     ]
     assert [at - ends[0] for at in ends] == pytest.approx([0, 604_800, 604_800, 1_209_600], abs=1)
     assert (found["a"]["executions"], found["b"]["executions"], found["split"]) == (0, 3, None)
-    assert found["mean_s"]["text"].startswith("too few executions")
+    assert found["mean_s"]["text"] == transcribed()
     found = get("comparison?workflow=order&versions=1,2")
     assert (found["a"]["executions"], found["a"]["since"], found["b"]["version"]) == (3, None, 2)
     found = get("comparison?workflow=order&periods=0001-01..2000-01,2000-02..9999-11")
@@ -126,35 +127,32 @@ def test_an_anomaly_names_its_numbers_and_its_release():
     slow = Anomaly("order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x", 9.0)], Release(4, 3, 1.8e9))
     found = anomalies_object(Anomalies([slow], 1, 168, 0))["anomalies"]
     jsonschema.validate(found, SCHEMAS["AnalyticsAnomalies"]["properties"]["anomalies"])
-    assert found[0]["text"] == (
-        "the median of 1,200 attempts took 2.5 s, against 0.5 s ± 0.02 s in the same hour of 3 weeks before; "
-        "likely cause: version 4, which followed 3"
-    )
+    assert found[0]["text"] == transcribed("1,200", "2.5 s", "0.5 s", "0.02 s", 3, 4)
 
 
 @pytest.mark.parametrize(
     ("what", "said"),
     [
-        ("time", "is needed"),
-        ("time?workflow=order&version=0", "from 1 to"),
-        ("paths?workflow=order&limit=10001", "from 1 to 10000"),
-        ("comparison?workflow=order&versions=3,3", "two different"),
-        ("comparison?workflow=order&versions=3", "two different"),
-        ("comparison?workflow=order&versions=3,4&version=3", "cannot stand beside"),
-        ("comparison?workflow=order&periods=2026-11,2026-12&last=1d", "cannot stand beside"),
-        ("comparison?workflow=order&periods=2026-11", "must be two"),
-        ("comparison?workflow=order&periods=2026-11,2026-W48", "overlap"),
-        ("comparison?workflow=order&since=9999-01-01", "future"),
-        ("comparison?workflow=order&since=0001-01-02", "before the year 1"),
-        ("comparison?workflow=log/bank", "imported log"),
-        ("anomalies?last=32d", "period_s_max"),
-        ("anomalies?version=1", "name it"),
+        ("time", transcribed()),
+        ("time?workflow=order&version=0", transcribed(1)),
+        ("paths?workflow=order&limit=10001", transcribed(1, 10000)),
+        ("comparison?workflow=order&versions=3,3", transcribed()),
+        ("comparison?workflow=order&versions=3", transcribed()),
+        ("comparison?workflow=order&versions=3,4&version=3", transcribed()),
+        ("comparison?workflow=order&periods=2026-11,2026-12&last=1d", transcribed()),
+        ("comparison?workflow=order&periods=2026-11", transcribed()),
+        ("comparison?workflow=order&periods=2026-11,2026-W48", transcribed()),
+        ("comparison?workflow=order&since=9999-01-01", transcribed()),
+        ("comparison?workflow=order&since=0001-01-02", transcribed()),
+        ("comparison?workflow=log/bank", transcribed()),
+        ("anomalies?last=32d", transcribed("period_s_max")),
+        ("anomalies?version=1", transcribed()),
     ],
 )
 def test_what_cannot_be_answered_is_refused_with_the_reason(get, what, said):
     found = get(what)
     assert found.get("status") == 400
-    assert said in found["detail"]
+    assert found["detail"] == said
 
 
 @pytest.mark.parametrize(

@@ -320,13 +320,10 @@ async def test_a_copy_with_another_hash_count_tenant_or_day_is_refused(tmp_path)
         [part] = other.parts()
         with pytest.raises(StoreDamaged, check=transcribed()):
             own.adopt(other, part, spoil=flip)
-        with pytest.raises(StoreDamaged, match="other rows"):
+        with pytest.raises(StoreDamaged, check=transcribed()):
             own.adopt(other, replace(part, files=(replace(part.files[0], rows=2), *part.files[1:])))
-        for wrong, words in (
-            (replace(part, tenant="acme"), "other rows"),
-            (replace(part, day=1), "another day"),
-        ):
-            with pytest.raises(StoreDamaged, match=words):
+        for wrong in (replace(part, tenant="acme"), replace(part, day=1)):
+            with pytest.raises(StoreDamaged, check=transcribed()):
                 own.do(chores.Adopt(wrong, "copy"))
         assert own.ids() == []
 

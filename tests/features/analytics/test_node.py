@@ -15,6 +15,7 @@ from tests import small_disk
 from tests.features.analytics.hands import QUICK, ask, processes, rows
 from tests.node_process import NodeProcess
 from tests.node_process import node as running
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
@@ -81,7 +82,7 @@ def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let
             '@id("pay") forbid (principal, action == Action::"executions:read", resource == Workflow::"salaries");'
         )
         assert rows(node, seen, token=viewer) == both[:1]
-        with pytest.raises(ApiError, match="may not read all of them"):
+        with pytest.raises(ApiError, check=transcribed()):
             acme.analytics.put_query("for-a-step", "SELECT 1")
         assert both[1] not in rows(node, seen, all_tenants=True)
 
@@ -95,12 +96,9 @@ def test_a_query_that_is_killed_or_takes_too_much_memory_costs_no_other(node):
         eventually(lambda: "thaiyyal_analytics_queries_running 1" in metrics(node), what="it runs")
         assert rows(node, "SELECT 2") == [[2]]
         os.kill(idle, signal.SIGKILL)
-        assert (doomed.result()["status"], "has ended" in doomed.result()["detail"]) == (503, True)
+        assert (doomed.result()["status"], doomed.result()["detail"]) == (503, transcribed())
     greedy = ask(node, "SELECT length(list(repeat('x', 5000) || range)) FROM range(1000000)")
-    assert (greedy["status"], "512 MiB of memory (limit: query_memory_bytes_max)" in greedy["detail"]) == (
-        413,
-        True,
-    )
+    assert (greedy["status"], greedy["detail"]) == (413, transcribed("512 MiB", "query_memory_bytes_max"))
     assert rows(node, "SELECT 3") == [[3]]
 
 

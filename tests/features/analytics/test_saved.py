@@ -11,6 +11,7 @@ from node.features.analytics.saved.inquiries import CheckQueries
 from node.features.analytics.saved.state import DeleteQuery, Panel, PutDashboard, PutQuery
 from node.features.analytics.schema import Rows
 from tests.features.analytics.rig import tables_with
+from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 
 
@@ -58,12 +59,10 @@ def test_sql_is_bound_and_not_run(tmp_path):
         "selec 1": "syntax error",
         "select durations from executions": "duration_s",
         "select * from step": "does not exist",
-        "select 1; select 2": "2 statements",
-        "drop view steps": "can only be read",
-        "select * from read_text('x')": "cannot read from",
-        "-- nothing": "no statements",
     }
+    forbidden = ["select 1; select 2", "drop view steps", "select * from read_text('x')", "-- nothing"]
     with tables_with(tmp_path, Rows()) as tables:
         faults = CheckQueries(list(expected)).answer(tables)
+        assert list(CheckQueries(forbidden).answer(tables)) == [transcribed()] * 4
     for (sql, words), fault in zip(expected.items(), faults, strict=True):
         assert words in fault if words else not fault, (sql, fault)

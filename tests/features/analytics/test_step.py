@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import sqlite3
 from contextlib import closing
 from urllib.error import HTTPError
@@ -24,6 +25,7 @@ from tests.level2_rig import level2, output
 from tests.marks_rig import options, person, register, run, step
 from tests.node_process import node, run_cli
 from tests.process.test_sealing import found_in_files
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from workflow.catalogue.steps import ENTRIES
 from workflow.steps.base import StepType
@@ -96,16 +98,16 @@ def test_a_step_runs_a_saved_query_of_its_tenant(served):
 @pytest.mark.parametrize(
     ("sql", "code", "text"),
     [
-        ("SELECT nope FROM executions", "query_invalid", "nope"),
-        ("SELECT 1 AS a, 2 AS a", "query_invalid", "two columns are called 'a'"),
-        ("FROM range(10001)", TooLarge.code, "answer_rows_max"),
+        ("SELECT nope FROM executions", "query_invalid", transcribed("nope")),
+        ("SELECT 1 AS a, 2 AS a", "query_invalid", transcribed("'a'")),
+        ("FROM range(10001)", TooLarge.code, transcribed("answer_rows_max")),
     ],
 )
 def test_a_wrong_query_is_not_tried_again(served, sql, code, text):
     workflow = asking(sql=sql)
     workflow["nodes"][0]["policy"] = {"retry": {"max_attempts": 2, "initial_interval_s": 60, "jitter": 0}}
     error = ended(served.request, workflow)["error"]
-    assert (error["code"], text in error["message"]) == (code, True)
+    assert (error["code"], error["message"].splitlines()[0]) == (code, text)
 
 
 def test_a_node_that_is_busy_or_away_is_worth_another_attempt():
@@ -167,13 +169,15 @@ def test_rules_that_hide_a_workflow_keep_the_step_from_its_author_and_its_starte
     admin("PUT", "/v1/access/rules", {"text": hiding})
     error = starter("POST", "/v1/executions", start)["error"]
     assert error["code"] == "step_refused"
-    admin("PUT", "/v1/access/rules", {"text": hiding + error["message"].partition("by the rule: ")[2]})
+    permit = re.search(r"permit \(.*", error["message"])[0]
+    admin("PUT", "/v1/access/rules", {"text": hiding + permit})
     assert starter("POST", "/v1/executions", start)["final_output"]["rows"] == [{"one": 1}]
     assert ended(admin, report["workflow"])["error"]["code"] == "step_refused"
     with pytest.raises(HTTPError) as refused:
         author("POST", "/v1/workflows", report | {"workflow": asking(sql="FROM executions")})
     detail = refused.value.read().decode()
-    assert (refused.value.code, "all workflows" in detail, "salaries" in detail) == (403, True, False)
+    assert (refused.value.code, "salaries" in detail) == (403, False)
+    assert json.loads(detail)["detail"] == transcribed()
     with pytest.raises(HTTPError, match="403") as refused:
         ended(author, report["workflow"])
     refused.value.close()
@@ -200,30 +204,30 @@ async def test_the_door_gives_rows_to_analytics_steps_alone_and_nothing_else_to_
     kind = SegmentKind(True, "ask", "analytics", 2, 2, python_steps=("own",), analytics_steps=("ask",))
     visit = Visit(TaskFrame(None), ("x", 0, (), 1), kind)
     for name, what in (("own", "rows"), ("ask", "secret")):
-        with pytest.raises(StepRefused, match="none of this task"):
+        with pytest.raises(StepRefused, check=transcribed()):
             await Door(None).give(visit, name, what, "{}")
 
 
 def test_without_a_node_it_says_that_it_needs_one(tmp_path):
     (tmp_path / "w.json").write_text(json.dumps(asking(sql="SELECT 1")))
     done = run_cli("run", "--local", str(tmp_path / "w.json"))
-    assert (done.returncode, "start a node" in done.stdout) == (1, True)
+    assert (done.returncode, done.stdout) == (1, transcribed())
 
 
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        ({"sql": "SELECT {{ inputs.a }}"}, "give it in `params`"),
-        ({"sql": "SELECT 1", "query": "q"}, "exclude each other"),
-        ({}, "missing: one of sql, query"),
-        ({"sql": "SELECT $a", "params": {"$a": 1}}, "its $ is left out"),
-        ({"sql": "SELECT $a", "params": {"a": {"b": 1}}}, "got object"),
-        ({"sql": "SELECT $a", "params": {"a": "{{ secrets.KEY }}"}}, "may read a secret"),
+        ({"sql": "SELECT {{ inputs.a }}"}, transcribed("params")),
+        ({"sql": "SELECT 1", "query": "q"}, transcribed()),
+        ({}, transcribed("sql", "query")),
+        ({"sql": "SELECT $a", "params": {"$a": 1}}, transcribed("$")),
+        ({"sql": "SELECT $a", "params": {"a": {"b": 1}}}, transcribed("object")),
+        ({"sql": "SELECT $a", "params": {"a": "{{ secrets.KEY }}"}}, transcribed()),
     ],
 )
 def test_what_cannot_work_is_refused_before_it_runs(data, problem):
     [found] = check_payload(json.dumps(asking(**data))).problems
-    assert problem in found.message
+    assert found.message == problem
 
 
 async def test_it_waits_for_feature_level_13_and_a_loaded_type_of_its_name_stays_what_it_was():
@@ -259,11 +263,11 @@ def test_parameters_are_values_of_their_kinds_and_the_statement_is_checked_all_t
         assert rows == [["é;", "'); --", 0.5, True, None, True, 172_800]] * 2
         assert Select("SELECT $n -- no end", params=params).answer(tables).count == 1
         for wrong, text in [
-            ("SELECT $other", r"has \$other; give its value"),
-            ("SELECT ?", "a parameter has a name"),
-            ("FROM read_text($t)", "cannot read from"),
-            ("FROM query($t)", "cannot read from"),
-            ("SELECT $n; SELECT 2", "2 statements"),
+            ("SELECT $other", transcribed("$other")),
+            ("SELECT ?", transcribed()),
+            ("FROM read_text($t)", transcribed()),
+            ("FROM query($t)", transcribed()),
+            ("SELECT $n; SELECT 2", transcribed(2)),
         ]:
-            with pytest.raises(RequestInvalid, match=text):
+            with pytest.raises(RequestInvalid, check=text):
                 Select(wrong, params=params).answer(tables)

@@ -15,6 +15,7 @@ from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, need
 from tests.features.analytics.hands import QUICK, rows
 from tests.node_process import ROOT, run_cli
 from tests.node_process import node as running
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.analytics_files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
@@ -159,17 +160,17 @@ async def test_a_copy_is_not_given_up_for_something_else_or_for_less(node, tmp_p
             return replace(await super().files(**options), files=(), gaps=[gap])
 
     await sync(node, tmp_path)
-    with pytest.raises(Stop, match=r"has the tables of tenant default of cluster \S+, not of all tenants"):
+    with pytest.raises(Stop, check=transcribed("default")):
         await sync(node, tmp_path, all_tenants=True)
     with pytest.raises(Stop, match="--accept-gaps"):
         await sync(node, tmp_path, Behind)
-    with syncing._locked(tmp_path), pytest.raises(Stop, match="another sync"):
+    with syncing._locked(tmp_path), pytest.raises(Stop, check=transcribed()):
         await sync(node, tmp_path)
     await check_copy(node, tmp_path)
     await sync(node, tmp_path, Behind, accepts_gaps=True)
     assert copied(tmp_path) == {}
     (tmp_path / "_valid.json").write_text('{"mine": 1}')
-    with pytest.raises(Stop, match="not a list that this command has written"):
+    with pytest.raises(Stop, check=transcribed()):
         await sync(node, tmp_path)
 
 

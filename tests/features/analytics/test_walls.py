@@ -106,7 +106,7 @@ def rows_of(tables, sql, **more):
 def test_the_check_of_the_statement_refuses_each_of_the_list(place):
     with tables_of_acme(place) as tables:
         for sql in READS + OTHERS:
-            with pytest.raises(RequestInvalid, match=r"^a query (is one SELECT|cannot)"):
+            with pytest.raises(RequestInvalid, check=transcribed()):
                 rows_of(tables, sql.format(**place[2]))
         assert rows_of(tables, "SELECT id FROM executions ORDER BY 1") == [["hidden"], ["own"]]
 

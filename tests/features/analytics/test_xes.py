@@ -172,25 +172,28 @@ def test_the_kinds_of_time_are_those_of_the_critical_steps_and_add_up_whatever_t
 
 
 BAD = {
-    "the file is empty": b" \n",
-    "line 1: column 1: syntax error": b"case,activity\n1,a\n",
-    "is cut off": TEXT[:-30],
-    "gzip is damaged": gzip.compress(TEXT.encode())[:-20],
-    "ZIP archive": b"PK\x03\x04",
-    "this with <pnml>": "<pnml/>",
-    "no <!DOCTYPE>": '<!DOCTYPE log [<!ENTITY a "b">]>' + log(trace("&a;", event("a"))),
-    "undefined entity": log(trace("&a;", event("a"))),
-    "line 19: it is not UTF-8": TEXT.encode("latin-1"),
-    "encoding zlib is not known": declared("zlib"),
-    "line 2: '01/02/2020' is no time": log("\n", trace("c", event("a", "01/02/2020"))),
-    "name_chars_max": log(trace("c", event("a" * 501))),
+    "empty": (b" \n", transcribed()),
+    "csv": (b"case,activity\n1,a\n", transcribed(1, "syntax error")),
+    "truncated": (TEXT[:-30], transcribed()),
+    "truncated gzip": (gzip.compress(TEXT.encode())[:-20], transcribed("gzip")),
+    "zip": (b"PK\x03\x04", transcribed("ZIP")),
+    "other root": ("<pnml/>", transcribed("<pnml>")),
+    "doctype": (
+        '<!DOCTYPE log [<!ENTITY a "b">]>' + log(trace("&a;", event("a"))),
+        transcribed("<!DOCTYPE>"),
+    ),
+    "entity": (log(trace("&a;", event("a"))), transcribed("undefined entity")),
+    "wrong encoding": (TEXT.encode("latin-1"), transcribed(19, "UTF-8")),
+    "unknown encoding": (declared("zlib"), transcribed("zlib")),
+    "bad time": (log("\n", trace("c", event("a", "01/02/2020"))), transcribed(2, "01/02/2020")),
+    "long name": (log(trace("c", event("a" * 501))), transcribed("name_chars_max")),
 }
 
 
-@pytest.mark.parametrize("words", BAD)
-def test_what_is_no_log_is_refused_with_its_cause(read, words):
-    with pytest.raises(RequestInvalid, match=words):
-        read(BAD[words])
+@pytest.mark.parametrize(("content", "message"), BAD.values(), ids=BAD)
+def test_what_is_no_log_is_refused_with_its_cause(read, content, message):
+    with pytest.raises(RequestInvalid, check=message):
+        read(content)
 
 
 def test_a_log_without_a_case_is_refused(tmp_path):

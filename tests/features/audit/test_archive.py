@@ -81,9 +81,9 @@ async def test_the_archive_has_what_the_disk_has_let_go_and_is_searched(
         assert (archive / "FORMAT.md").exists()
         shutil.move(archive, tmp_path / "unmounted")
         await rig.work(61)
-        assert "is it mounted" in (await status_of(rig.all["a"], is_whole=True)).archive.problem
+        assert (await status_of(rig.all["a"], is_whole=True)).archive.problem == transcribed()
         assert not archive.exists()
-        with pytest.raises(Unavailable, match="its archive has it no more"):
+        with pytest.raises(Unavailable, check=transcribed()):
             await rig.found(Wanted(target="k7"))
 
 
@@ -121,7 +121,7 @@ async def test_something_else_under_a_name_is_left_alone_and_told(tmp_path, iden
         planted.write_bytes(forged := gzip.compress(b"{}\n"))
         await rig.work()
         await rig.work(61)
-        assert "is there already" in rig.all["a"].chores["Archive"].problem
+        assert rig.all["a"].chores["Archive"].problem == transcribed()
         assert (planted.read_bytes(), rig.leader.audit_log.segments[1].archive) == (forged, 0)
         planted.unlink()
         await rig.work()
@@ -277,7 +277,7 @@ async def test_a_stamp_from_before_its_records_is_not_kept(tmp_path, identity, a
     async with voters(tmp_path, identity, ago_s=-2 * HOUR_S, audit_tsa=authority.url) as rig:
         await rig.write(1)
         await rig.work(HOUR_S)
-        assert "behind the cluster's" in rig.all["a"].chores["Stamps"].problem
+        assert rig.all["a"].chores["Stamps"].problem == transcribed()
         assert not rig.leader.audit_log.segments.newest.stamped
 
 
@@ -308,7 +308,7 @@ async def test_a_proof_shows_one_record_of_a_segment_or_of_the_open_one(tmp_path
             assert len(text) < 6000
         assert (await proof_of(rig.leader, 5, "default")).path
         for number, tenant in ((0, None), (9002, None), (5, "acme"), (9001, "default")):
-            with pytest.raises(NotFound, match="no record"):
+            with pytest.raises(NotFound, check=transcribed()):
                 await proof_of(rig.leader, number, tenant)
 
 

@@ -6,7 +6,6 @@ import ast
 import base64
 import gzip
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -373,7 +372,7 @@ def test_wrong_options_are_no_verdict(options, original, capsys):
 
 def test_without_openssl_there_is_no_verdict(original, tmp_path):
     command = [sys.executable, verify.__file__, original.path]
-    ended = subprocess.run(command, env=os.environ | {"PATH": str(tmp_path)}, capture_output=True, text=True)
+    ended = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout) == (2, "")
     assert ended.stderr == transcribed()
 

@@ -87,9 +87,9 @@ async def test_a_package_of_our_name_in_the_working_directory_is_not_run(tmp_pat
     assert (await pack(tmp_path)).last == COUNT
 
 
-@pytest.mark.parametrize(("text", "said"), [(b"\xff{", "cannot be read"), (TEXTS[0], "have other numbers")])
-async def test_what_the_process_finds_wrong_is_damage(tmp_path, text, said):
-    with pytest.raises(Damaged, match=f"from {BLOCK_RECORDS + 1} on {said}"):
+@pytest.mark.parametrize("text", [b"\xff{", TEXTS[0]], ids=["unreadable", "misnumbered"])
+async def test_what_the_process_finds_wrong_is_damage(tmp_path, text):
+    with pytest.raises(Damaged, check=transcribed(BLOCK_RECORDS + 1)):
         await pack(tmp_path, [*TEXTS[:5000], text, *TEXTS[5001:]])
     assert (files_in(tmp_path), packers()) == ({}, [])
 

@@ -187,7 +187,7 @@ async def test_a_history_that_another_voter_knows_otherwise_is_not_signed(rig, i
 
         rig.engine.fetch_record = fetch
         if name == "another":
-            with pytest.raises(Conflict, match="another history"):
+            with pytest.raises(Conflict, check=transcribed()):
                 await exported(rig, ExportHistory(view.id))
         else:
             checked(await exported(rig, ExportHistory(view.id)), identity)
@@ -196,5 +196,5 @@ async def test_a_history_that_another_voter_knows_otherwise_is_not_signed(rig, i
 @pytest.mark.slow
 async def test_without_a_key_nothing_is_exported(rig):
     rig.engine.signer = None
-    with pytest.raises(Unavailable, match="no key"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await exported(rig, ExportAudit(EVERYTHING))

@@ -227,9 +227,7 @@ async def test_no_changed_byte_of_a_file_changes_what_is_read(tmp_path, identity
             log.sealed._open.clear()
         path.write_bytes(sound[:-9])
         rig.away.add("b")
-        with pytest.raises(
-            Unavailable, match=r"this node's disk: .* the cluster knows; node b cannot be asked"
-        ):
+        with pytest.raises(Unavailable, check=transcribed()):
             await rig.found(Wanted(target="k3"))
         rig.away.clear()
         await rig.work()

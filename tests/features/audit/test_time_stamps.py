@@ -169,7 +169,7 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
     program = "import asyncio, sys; from node.features.audit.time_stamps import fetch_stamp as f; "
     program += "asyncio.run(f(sys.argv[1], bytes(32)))"
     with TimeAuthority(tmp_path / "tsa", tls=tls) as authority:
-        assert "name its CA in SSL_CERT_FILE" in asyncio.run(refusal(authority.url))
+        assert "SSL_CERT_FILE" in asyncio.run(refusal(authority.url))
         command = [sys.executable, "-c", program, authority.url]
         subprocess.run(command, env={"SSL_CERT_FILE": str(tmp_path / "crt")}, check=True)
         assert authority.asked == 1

@@ -80,9 +80,10 @@ def test_a_sound_archive_is_told_in_one_line_and_then_what_was_not_checked(
         transcribed("6"),
     ]
     _, said = verify("archive", "--from", "6")
-    assert said == transcribed("6", "16", "18")
-    assert f"with --ca. Taken on trust: SHA-256 {NODE.fingerprint}" in said
-    assert "with --tsa-ca" in verify("archive")[1]
+    assert said.replace(NODE.fingerprint, "<fingerprint>") == transcribed(
+        "6", "16", "18", "--ca", "<fingerprint>"
+    )
+    assert "--tsa-ca" in verify("archive")[1]
 
 
 def test_a_late_stamp_is_told_with_the_option_that_allows_it(verify: Verify, stamper: TimeAuthority) -> None:
@@ -91,7 +92,7 @@ def test_a_late_stamp_is_told_with_the_option_that_allows_it(verify: Verify, sta
     write(Path("archive"), files_of(segments, NODE.authority()))
     status, said = verify("archive")
     assert (status, "--late 31 " in said) == (1, True)
-    assert f"archive is not sound (late): segment 1 of cluster {CLUSTER}: " in said
+    assert said == transcribed(CLUSTER)
     assert (verify("archive", "--late", "30")[0], verify("archive", "--late", "31")[0]) == (1, 0)
 
 
@@ -101,9 +102,8 @@ def test_a_proof_shows_its_record_and_nothing_in_it_steers_the_terminal(verify: 
     Path("saved").write_bytes(text(segment.proof(1, [NODE.authority()])))
     status, said = verify("saved", "--ca", "ca.crt")
     assert status == 0
-    assert said.startswith(f"record 2 is sound: it is in segment 1 of cluster {CLUSTER}; no outside time\n")
+    assert said == transcribed(2, 1, CLUSTER)
     assert '"action": "startExecution"' in said
-    assert "not checked: since when" in said
     assert not {"\x9b", "\x1b"} & set(said)
 
 

@@ -42,17 +42,20 @@ async def test_the_rules_about_connections_bind_a_tenants_stream_also_by_the_add
         permit = rule("permit", named, 'principal in Workflow::"audit:streams"')
         async with leading(tmp_path, NEXT_DOOR) as leader:
             put_rules(leader, "*", rule("forbid", literal))
-            with pytest.raises(RequestInvalid, match=r"no rule permits it.*audit:streams"):
+            with pytest.raises(RequestInvalid) as refused:
                 await leader.put(f"{scheme}://{named}", by_operator=False, secrets_of="shop")
+            assert str(refused.value).replace(named, "<host>") == transcribed("audit:streams")
             put_rules(leader, "shop", permit)
             await leader.put(f"{scheme}://{named}", by_operator=False, secrets_of="shop")
-            assert "forbids it" in (await leader.until(lambda view: view.problem or view.sent)).problem
+            problem = (await leader.until(lambda view: view.problem or view.sent)).problem
+            assert problem.replace(named, "<host>") == transcribed()
             assert not receiver.requests
             if scheme == "http":
                 put_rules(leader, "*")
                 await leader.until_confirmed()
                 put_rules(leader, "*", rule("forbid", named))
-                await leader.until(lambda view: "forbids it" in view.problem)
+                problem = (await leader.until(lambda view: view.problem)).problem
+                assert problem.replace(named, "<host>") == transcribed()
                 await leader.put(f"{scheme}://{named}", secrets_of="shop")
                 await leader.until_confirmed()
 

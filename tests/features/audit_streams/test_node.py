@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from urllib.request import urlopen
 
 import pytest
@@ -57,18 +58,20 @@ def test_the_commands_make_show_and_end_a_stream_and_say_what_is_wrong(served, p
         found = eventually(lambda: client.audit.streams.get("lake")["refused"], what="a refusal")
         assert receiver.requests[0][2]["X-Key"] == "Splunk s3cret"
         said = stream("put", "siem", "--to", f"syslog+tls://127.0.0.1:{free_port()}")
-        assert "does not get through: connection refused" in said or "not answered yet" in said
+        # The command points to `show` if the first attempt has not ended yet.
+        assert "connection refused" in said or "thaiyyal-node audit stream show siem" in said
         listed = stream("list")
-        assert f"lake: it has refused 1 record: {found[0]['first']}; status 422 (no)" in listed
-        assert "X-Key, from the secret AUDIT_T" in stream("show", "lake")
+        assert re.search(rf"lake\b.*\b1\b.*\b{found[0]['first']}\b.*{re.escape(found[0]['why'])}", listed)
+        assert found[0]["why"] == transcribed(422, "no")
+        assert re.search("X-Key.*AUDIT_T", stream("show", "lake"))
         with urlopen(served.address + "/metrics") as answer:
             assert b'thaiyyal_audit_stream_refused_records{stream="lake"} 1.0' in answer.read()
         assert json.loads(stream("pause", "lake", "--json"))["state"] == "paused"
-        assert "lake is paused" in run_cli("doctor", node=served).stdout
+        assert re.search(r"lake\b.*\bpaused", run_cli("doctor", node=served).stdout)
         lake = client.audit.streams.get("lake")
-        for more, said in (({"state": "down"}, "lake is down"), ({"behind_s": 7300}, "2 h behind")):
+        for more, said in (({"state": "down"}, "down"), ({"behind_s": 7300}, "2 h")):
             [finding] = findings([{**lake, **more}])
-            assert (finding.verdict, said in finding.text) == ("warn", True)
+            assert (finding.verdict, "lake" in finding.text, said in finding.text) == ("warn", True, True)
         stream("resume", "lake")
         stream("delete", "siem", "--yes")
         client.audit.streams.delete("lake")

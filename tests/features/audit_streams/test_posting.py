@@ -47,7 +47,7 @@ async def test_each_record_arrives_once_as_it_is_with_the_header_of_the_secret(t
 
             await leader.put(at(receiver, "https"), certificate_secret="AUDIT_C")
             view = await leader.until(lambda view: view.problem)
-            assert "certificate is not accepted" in view.problem
+            assert "--ca" in view.problem
 
 
 @pytest.mark.parametrize("scheme", ["https", "syslog+tls"])
@@ -55,10 +55,12 @@ async def test_a_problem_says_what_to_do_and_has_nothing_of_the_path(tmp_path, p
     path = "/in/KEY" if scheme == "https" else ""
     with web() as plain, web(papers) as strict:
         async with leading(tmp_path) as leader:
-            for receiver, said in ((plain, "it speaks no TLS"), (strict, "--certificate-secret")):
-                await leader.put(at(receiver, scheme) + path, ca=papers.ca)
-                view = await leader.until(lambda view: said in view.problem)  # noqa: B023
-                assert "KEY" not in view.problem
+            await leader.put(at(plain, scheme) + path, ca=papers.ca)
+            view = await leader.until(lambda view: "TLS" in view.problem and "--" not in view.problem)
+            assert (view.problem, "KEY" in view.problem) == (transcribed(), False)
+            await leader.put(at(strict, scheme) + path, ca=papers.ca)
+            view = await leader.until(lambda view: "--certificate-secret" in view.problem)
+            assert "KEY" not in view.problem
 
 
 async def test_marks_count_what_a_filter_has_let_through_and_an_idle_stream_proposes_nothing(tmp_path):
@@ -135,7 +137,7 @@ async def test_records_that_are_refused_are_named_and_stop_no_others(tmp_path):
             bad.append(await leader.make(1, "bad"))
             view = await leader.until_confirmed()
             assert [each.first for each in view.refused] == bad
-            assert view.refused[0].why == "status 400 (no such[0m thing, says …)"
+            assert view.refused[0].why == transcribed(400, "no such[0m thing, says …")
             assert sorted(receiver.numbers()) == [each for each in span(1, leader.head) if each not in bad]
             assert (view.sent, view.refused_total) == (leader.head - 3, 3)
 

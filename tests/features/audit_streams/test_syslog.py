@@ -13,6 +13,7 @@ import pytest
 
 from tests.features.audit_streams.receivers import HAS_RSYSLOG, NO_RSYSLOG, rsyslog
 from tests.features.audit_streams.rig import leading
+from tests.transcripts import transcribed
 
 pytestmark = pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG)
 
@@ -73,8 +74,8 @@ async def test_a_proxy_that_takes_connections_and_reads_nothing_confirms_nothing
         try:
             async with leading(tmp_path, answer_s=0.5) as leader:
                 await leader.put(f"syslog+tls://127.0.0.1:{door.getsockname()[1]}", ca=papers.ca)
-                view = await leader.until(lambda view: "has not read" in view.problem or view.confirmed_up_to)
-                assert view.confirmed_up_to == 0
+                view = await leader.until(lambda view: view.problem or view.confirmed_up_to)
+                assert (view.confirmed_up_to, view.problem) == (0, transcribed())
         finally:
             door.shutdown(socket.SHUT_RDWR)
             taker.join()
@@ -100,7 +101,7 @@ async def test_a_receiver_that_wants_a_certificate_confirms_nothing_without_one(
     with rsyslog(tmp_path / "r", papers) as server:
         async with leading(tmp_path) as leader:
             await leader.put(server.address)
-            assert "`--ca` names its authority" in (await leader.until(lambda view: view.problem)).problem
+            assert "--ca" in (await leader.until(lambda view: view.problem)).problem
             await leader.put(server.address, ca=papers.ca)
             view = await leader.until(lambda view: view.state == "down" and "--ca" not in view.problem)
             assert (view.confirmed_up_to, server.bodies()) == (0, [])

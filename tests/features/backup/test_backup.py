@@ -39,6 +39,7 @@ from node.features.dead_letters.views import LetterFilter
 from raft.driver import Raft
 from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked, DirectoryLock
+from tests.features.masking import mask_numbers
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
@@ -167,8 +168,7 @@ async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tm
     async with node(tmp_path / "a") as rig:
         for number in range(1, 4):
             await rig.engine.start([rig.request("dead")])
-            while rig.engine.replica.state.deadletters.totals.made < number:
-                await asyncio.sleep(0)
+            await until(lambda number=number: rig.engine.replica.state.deadletters.totals.made >= number)
         await change_one(engine_of(rig.engine).ask, "dl-3", "purge")
         before = (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items
         await back_up(rig.engine, tmp_path / "file")
@@ -177,8 +177,7 @@ async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tm
         assert (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items == before
         assert len(before) == 2
         await change_one(engine_of(rig.engine).ask, "dl-1", "redrive")
-        while len(rig.engine.replica.state.deadletters) < 2:
-            await asyncio.sleep(0)
+        await until(lambda: len(rig.engine.replica.state.deadletters) >= 2)
         assert [
             letter.id for letter in (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items
         ] == ["dl-4", "dl-2"]
@@ -191,8 +190,7 @@ async def test_a_held_write_is_not_in_doubt_after_a_restore_and_goes_on_when_its
             AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
         )
         [view] = await rig.engine.start([rig.request("write")])
-        while not rig.engine.state.breakpoints.stopped:
-            await asyncio.sleep(0)
+        await until(lambda: rig.engine.state.breakpoints.stopped)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:
@@ -300,8 +298,7 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
         async with asyncio.TaskGroup() as group:
             for plan in ["two", "wait", "two", "wait"]:
                 group.create_task(load(plan))
-            while len(acknowledged) < 300:
-                await asyncio.sleep(0.001)
+            await until(lambda: len(acknowledged) >= 300)
             known = list(acknowledged)
             (last,) = await rig.engine.start([rig.request("wait")])
             file = tmp_path / "file"
@@ -312,8 +309,7 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
                     ):  # between the live part and history: what was live ends, and is written
                         await rig.engine.get(last.id, wait_s=5)
                         target = rig.engine.replica.applied_index
-                        while rig.engine.replica.durable_index() < target:
-                            await asyncio.sleep(0.001)
+                        await until(lambda target=target: rig.engine.replica.durable_index() >= target)
                     out.write(piece)
             known.append(last.id)
             stop.set()
@@ -333,7 +329,7 @@ async def test_a_second_backup_at_the_same_time_is_refused(tmp_path):
     async with node(tmp_path / "a") as rig:
         first = write_backup(rig.engine)
         await anext(first)
-        with pytest.raises(Overloaded, match="being made"):
+        with pytest.raises(Overloaded, check=transcribed()):
             await anext(write_backup(rig.engine))
         await first.aclose()
         await back_up(rig.engine, tmp_path / "file")
@@ -369,8 +365,9 @@ async def test_every_byte_counts(tmp_path, backup):
         with pytest.raises(BackupInvalid):
             verify_backup(bad)
     bad.write_bytes(data + b"x")
-    with pytest.raises(BackupInvalid, match="goes on"):
+    with pytest.raises(BackupInvalid) as refused:
         verify_backup(bad)
+    assert mask_numbers(str(refused.value)) == transcribed()
 
 
 async def test_the_summary_names_what_is_in_the_file(backup):
@@ -385,7 +382,7 @@ async def test_a_directory_with_something_in_it_is_refused_and_left_alone(tmp_pa
     target = tmp_path / "b"
     target.mkdir()
     (target / content).write_text("mine")
-    with pytest.raises(RestoreRefused, match="not empty"):
+    with pytest.raises(RestoreRefused, check=transcribed()):
         restore_backup(backup[0], target)
     assert [path.name for path in target.iterdir()] == [content]
 
@@ -411,7 +408,7 @@ async def test_a_restore_that_ends_in_the_middle_leaves_what_no_node_starts_on(
         async with node(tmp_path / "b"):
             pass
     monkeypatch.undo()
-    with pytest.raises(RestoreRefused, match="not empty"):
+    with pytest.raises(RestoreRefused, match=r"history\.db"):
         restore_backup(backup[0], tmp_path / "b")
 
 

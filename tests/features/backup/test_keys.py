@@ -15,6 +15,8 @@ from node.features.backup.restore import check_backup, restore_backup
 from node.features.backup.writing import write_backup
 from node.values.class_keys import part_of
 from tests.features.backup.test_backup import node
+from tests.features.masking import mask_numbers
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
 from thaiyyal.backup_stream import Splitter, prefix
 
@@ -119,14 +121,15 @@ async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, 
         await mark(rig)
         other = await back_up(rig, tmp_path / "other")
     (tmp_path / "cut").write_bytes(keys_beside(second).read_bytes()[:-1])
-    for file, keys, why in (
-        (first, keys_beside(other), "of another cluster"),
-        (first, tmp_path / "cut", "the key file .* is cut off"),
-        (first, second, "not a key file of Thaiyyal Node, but a backup"),
-        (keys_beside(first), None, "not a backup of Thaiyyal Node, but a key file"),
+    for file, keys in (
+        (first, keys_beside(other)),
+        (first, tmp_path / "cut"),
+        (first, second),
+        (keys_beside(first), None),
     ):
-        with pytest.raises(BackupInvalid, match=why):
+        with pytest.raises(BackupInvalid) as refused:
             restore_backup(file, tmp_path / "b", keys)
+        assert mask_numbers(str(refused.value)) == transcribed()
     assert not (tmp_path / "b").exists()
 
 

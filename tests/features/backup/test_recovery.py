@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from raft.files import DataDirectoryLocked, DirectoryLock
 from raft.offline import OfflineLog
 from raft.storage_api import Config
 from tests.features.backup.test_backup import node, settled
+from tests.features.masking import mask_numbers
 from tests.transcripts import transcribed
 from tests.unit.raft.test_offline import add_config
 
@@ -94,9 +96,8 @@ async def test_a_look_changes_nothing(tmp_path):
     first = await asyncio.to_thread(inspect_voter, tmp_path)
     assert await asyncio.to_thread(inspect_voter, tmp_path) == first
     assert (tmp_path / "security").exists()
-    text = first.text()
-    assert f"entry {first.last_index} of term {first.last_term}" in text
-    assert "may be lost: what the voters x, y acknowledged" in text
+    assert re.search(rf"\b{first.last_index}\b.*\b{first.last_term}\b", first.text())
+    assert mask_numbers(first.text()) == transcribed("x, y")
 
 
 async def test_what_is_refused(tmp_path):

@@ -179,7 +179,7 @@ async def test_at_level_1_steps_before_it_change_the_shared_state_once(holding):
     play.add("two", "input.value == 1")
     await play.begin()
     assert play.held() == ["two"]
-    assert "level 1" in (await play.go_on(input=3)).message
+    assert (await play.go_on(input=3)).message == transcribed(1)
     await play.go_on()
     await play.run()
     assert play.results()["three"]["value"] == 3
@@ -249,7 +249,7 @@ async def test_rounds_count_as_one_execution_and_are_bounded(holding, monkeypatc
     play.add("ship", "item > 1", most=1)
     await play.begin(items=[1, 2, 3, 4, 5])
     assert (len(play.held()), len(play.sent)) == (3, 2)
-    assert "give `step` and `path`" in (await play.go_on(input=9)).message
+    assert (await play.go_on(input=9)).message == transcribed("step", "path")
     path = (int(play.held()[0][5]),)
     await play.go_on(path=path, input=9)
     assert (len(play.held()), play.sent[-1]) == (2, ("ship", 9))

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.features.masking import mask_user
 from tests.ledger import Ledger, ledger
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_debug import script
@@ -23,7 +24,7 @@ from thaiyyal.client import SyncClient, WaitsForAgreement
 
 pytestmark = pytest.mark.timeout(120)
 
-TIMES = r"since (?:[\d-]+ )?\d\d:\d\d, until (?:[\d-]+ )?\d\d:\d\d"
+TIMES = r"\d\d:\d\d.*\d\d:\d\d"
 PRICE = step("price", "expression", expression="{total: inputs.total}")
 
 
@@ -88,9 +89,7 @@ def test_the_commands_set_a_breakpoint_tell_what_it_holds_and_let_that_go_on(sho
     terms = ("--when", "input.total > 1000", "--for", "2h", "--most", "3")
     added = shop.cli("breakpoints", "add", "order", "charge", *terms).stdout
     [point] = shop.client.breakpoints.list(workflow_id="order")
-    assert added.startswith(
-        f"{point.id} holds order before charge when input.total > 1000: at most 3 at once"
-    )
+    assert added == transcribed(point.id, "order", "charge", "input.total > 1000", 3)
     lasts = datetime.fromisoformat(point.expires_at) - datetime.fromisoformat(point.created_at)
     assert round(lasts.total_seconds()) == 7200
 
@@ -99,21 +98,20 @@ def test_the_commands_set_a_breakpoint_tell_what_it_holds_and_let_that_go_on(sho
         {"total": 5}
     ]
     why = shop.cli("why", id).stdout
-    assert re.search(rf"^charge is held at a breakpoint, {TIMES}$", why, re.M), why
+    assert re.search(rf"^charge\b.*{TIMES}", why, re.M), why
     assert f"thaiyyal-node debug {id}" in why
-    assert re.search(rf"charge .* held at breakpoint {point.id}", shop.cli("get", id).stdout)
-    assert re.search(
-        rf"holds +1 of 3\n +{id}  charge  since", shop.cli("breakpoints", "show", point.id).stdout
-    )
+    assert re.search(rf"charge .* {point.id}", shop.cli("get", id).stdout)
+    assert re.search(rf"\b1\b.*\b3\n +{id}  charge  ", shop.cli("breakpoints", "show", point.id).stdout)
 
     shop.cli("breakpoints", "continue", id[-10:], "--input", '{"total": 999}', "--reason", "a typo")
     assert shop.sent("order", id) == [{"total": 5}, {"total": 999}]
     history = shop.cli("history", id).stdout
-    assert re.search(rf"step_waiting  charge  held at breakpoint {point.id}, until", history), history
-    assert re.search(r"step_continued  charge  let go by .+, with an edited input: a typo", history), history
+    assert re.search(rf"step_waiting  charge  .*{point.id}.*\d\d:\d\d", history), history
+    [continued] = re.findall(r"step_continued  charge  (.*)", history)
+    assert mask_user(continued) == transcribed("<user>", "a typo")
 
     last = shop.held(point, total=2000)
-    assert "1 execution goes on" in shop.cli("breakpoints", "remove", point.id).stderr
+    assert shop.cli("breakpoints", "remove", point.id).stderr == transcribed(1)
     assert shop.sent("order", last)[-1] == {"total": 2000}
     assert refusal(shop.client.breakpoints.get, point.id).code == "not_found"
 
@@ -160,13 +158,13 @@ def test_the_dialogue_opens_at_what_is_held_and_lets_each_round_go_as_it_is_told
     id = shop.held(shop.client.breakpoints.add("rounds", "charge"), steps=3)
 
     status, out, err = script(shop.node, id, "input.total + 1", "skip")
-    assert len(re.findall(rf"^charge\[\d\] is held at a breakpoint, {TIMES}$", out, re.M)) == 3, out
-    assert re.search(r'would get input = \{"total": 10\}.*> input.total \+ 1\n11\n', out, re.S), out
+    assert len(re.findall(rf"^charge\[\d\].*{TIMES}", out, re.M)) == 3, out
+    assert re.search(r'input = \{"total": 10\}.*> input.total \+ 1\n11\n', out, re.S), out
     assert (status, err) == (1, transcribed("skip charge[0]")), err
 
     orders = ("skip charge[0] --value 7", 'continue charge[1] --input {"total": 5}', "continue")
     status, out, err = script(shop.node, id, *orders)
-    assert (status, "still held: charge[1], charge[2]" in out) == (0, True), out + err
+    assert (status, "charge[1], charge[2]" in out) == (0, True), out + err
     assert sorted(shop.sent("rounds", id), key=json.dumps) == [{"total": 30}, {"total": 5}]
     assert shop.client.get(id).node_results["each"]["results"][0] == 7
 

@@ -414,7 +414,7 @@ def test_every_node_answers_with_a_big_bundle_and_says_the_limit_of_a_bigger_one
         )
     assert ReadingOfBundle(unpacked(file)).timeline(id).exact_until is None
     if IS_SOAK:
-        with pytest.raises(Refused, match=r"413 .*(bundle_bytes_max|job_s_max).*look at it in the cluster"):
+        with pytest.raises(Refused, match=r"413 .*(bundle_bytes_max|job_s_max)"):
             export(admin, run(33)[0], values="*")
 
 

@@ -15,6 +15,7 @@ from tests.features.moments.probes import Probe
 from tests.level2_rig import level2
 from tests.marks_rig import step
 from tests.transcripts import transcribed
+from tests.waiting import until
 
 ADA = "ada admins"
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
@@ -28,8 +29,7 @@ async def test_exports_leave_a_process_to_moments_also_when_who_asked_for_one_ha
         monkeypatch.setattr(limits, "turn_s_max", 100.0)
         monkeypatch.setattr(limits, "waiting_max", 3)
         first, *others = [asyncio.create_task(replays.ask(Bulk(a, str(began), str(ends)))) for _ in range(4)]
-        while not began.exists():
-            await asyncio.sleep(0.01)
+        await until(began.exists)
         with pytest.raises(Overloaded, check=transcribed()):
             await replays.ask(Bulk(a, str(began), str(ends)))
         first.cancel()

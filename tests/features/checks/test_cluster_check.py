@@ -127,39 +127,39 @@ def test_what_is_said_to_run_does(client: SyncClient, url: str, workflow: Json) 
 
 
 @pytest.mark.parametrize(
-    ("workflow", "path", "code", "failure"),
+    ("workflow", "path", "code"),
     [
-        (of("http", url="{{ 'URL' }}"), "data.url", "http_not_allowed", "not allowed"),
-        (of("http", "net", url="URL"), "data.url", "url_refused", "localhost"),
-        (of("http", "net", url="URL") | {"language": 1}, "data.url", "url_refused", "localhost"),
-        (of("http", "net", url="URL/{{ 1 }}"), "data.url", "url_refused", "localhost"),
-        (of("http", "near", url="orders"), "data.url", "url_refused", "scheme"),
-        (of("http", "near", client="shop", url="../x"), "data.url", "url_refused", "leaves the base"),
-        (of("http", "near", client="shpo", url="/"), "data.client", "http_client_unknown", "no HTTP client"),
-        (of("http", "near", client="lost", url="/"), "data.client", "secret_missing", "no secret"),
-        (of("http", "near", url="URL", query={"k": "{{ secrets.X }}"}), "data.query.k", "secret_missing", "no secret"),
-        (of("http", "net", url="{{ 'URL' }}", headers=SECRET), "data.headers.X-Key", "key_missing", "master key"),
-        (of("common", "net"), "type", "module_missing", "common"),
-        (of("task", "net", step="common"), "data.step", "module_missing", "common"),
-        (after(of("common"), of("number", "net", value=1)), "type", "module_missing", "common"),
-        (after(ROWS, of("format", "net", output_type="excel")), "nodes[1].data.output_type", "extra_missing", "Excel"),
-        (of("sub_workflow", workflow_id="nobody"), "data.workflow_id", "workflow_missing", "is registered"),
-        (of("sub_workflow", workflow_id="child", version=2), "data.version", "workflow_missing", "no version 2"),
-        (of("sub_workflow", workflow_id="child@test"), "data.workflow_id", "workflow_missing", "no label test"),
-        (of("sub_workflow", workflow_id="child@1", version=2), "data.workflow_id", "workflow_missing", "both given"),
-        (of("sub_workflow", workflow_id="child@1", inputs={}), "data.inputs", "inputs_invalid", "is required"),
-        (of("sub_workflow", workflow_id="child", inputs={}), "data.inputs", "inputs_invalid", "is required"),
-        (of("sub_workflow", workflow_id="child", inputs={"size": "M"}), "data.inputs.size", "inputs_invalid", "one of"),
-        (of("sub_workflow", workflow_id="caller"), "data.workflow_id", "http_not_allowed", "not allowed"),
+        (of("http", url="{{ 'URL' }}"), "data.url", "http_not_allowed"),
+        (of("http", "net", url="URL"), "data.url", "url_refused"),
+        (of("http", "net", url="URL") | {"language": 1}, "data.url", "url_refused"),
+        (of("http", "net", url="URL/{{ 1 }}"), "data.url", "url_refused"),
+        (of("http", "near", url="orders"), "data.url", "url_refused"),
+        (of("http", "near", client="shop", url="../x"), "data.url", "url_refused"),
+        (of("http", "near", client="shpo", url="/"), "data.client", "http_client_unknown"),
+        (of("http", "near", client="lost", url="/"), "data.client", "secret_missing"),
+        (of("http", "near", url="URL", query={"k": "{{ secrets.X }}"}), "data.query.k", "secret_missing"),
+        (of("http", "net", url="{{ 'URL' }}", headers=SECRET), "data.headers.X-Key", "key_missing"),
+        (of("common", "net"), "type", "module_missing"),
+        (of("task", "net", step="common"), "data.step", "module_missing"),
+        (after(of("common"), of("number", "net", value=1)), "type", "module_missing"),
+        (after(ROWS, of("format", "net", output_type="excel")), "nodes[1].data.output_type", "extra_missing"),
+        (of("sub_workflow", workflow_id="nobody"), "data.workflow_id", "workflow_missing"),
+        (of("sub_workflow", workflow_id="child", version=2), "data.version", "workflow_missing"),
+        (of("sub_workflow", workflow_id="child@test"), "data.workflow_id", "workflow_missing"),
+        (of("sub_workflow", workflow_id="child@1", version=2), "data.workflow_id", "workflow_missing"),
+        (of("sub_workflow", workflow_id="child@1", inputs={}), "data.inputs", "inputs_invalid"),
+        (of("sub_workflow", workflow_id="child", inputs={}), "data.inputs", "inputs_invalid"),
+        (of("sub_workflow", workflow_id="child", inputs={"size": "M"}), "data.inputs.size", "inputs_invalid"),
+        (of("sub_workflow", workflow_id="caller"), "data.workflow_id", "http_not_allowed"),
     ],
 )  # fmt: skip
 def test_an_obstacle_is_what_a_run_fails_of(
-    client: SyncClient, url: str, workflow: Json, path: str, code: str, failure: str
+    client: SyncClient, url: str, workflow: Json, path: str, code: str
 ) -> None:
     workflow = json.loads(json.dumps(workflow).replace("URL", url))
     assert obstacles(client, workflow) == [(path, code)]
     assert "obstacles" not in client.validate(workflow)
-    with pytest.raises(ExecutionFailed, match=failure):
+    with pytest.raises(ExecutionFailed, check=transcribed()):
         client.run(workflow, timeout_s=30)
 
 

@@ -12,7 +12,7 @@ from node.worker.means import ClientMeans, Means
 from tests.described_packages import acme, querying
 from tests.features.checks.test_feature_level import TITLED
 from tests.features.trials.drawings import drawing
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from workflow.payload import load
 from workflow.plan import compile_plan
 
@@ -60,7 +60,7 @@ def test_the_default_queue_is_spoken_of_once_and_at_no_step() -> None:
 def test_at_level_1_the_leader_needs_the_module_of_a_pure_step_only(effect: str, codes: list[str]) -> None:
     flow, worker = drawing({"a": ("own", {})}, level=1), Taker("n1", None, {}, 1)
     found = said(flow, Means(), Means(step_types={"own": effect}), takers=[worker])
-    assert [code for code, _, text in found if "node n0" in text] == codes
+    assert [code for code, _, text in found if "n0" in text] == codes
 
 
 @pytest.mark.parametrize(
@@ -76,14 +76,16 @@ def test_many_nodes_that_lack_the_same_are_one_obstacle(names_nodes: bool, where
 @pytest.mark.parametrize(
     ("url", "domains", "advice"),
     [
-        (HERE, ("shop.invalid",), "Start with this host in the limit `allowed_domains`, or take another address."),
-        ("ftp://127.0.0.1/", (), "Take another address, such as https://example.com/path."),
+        (HERE, ("shop.invalid",), transcribed("allowed_domains")),
+        ("ftp://127.0.0.1/", (), transcribed("https://example.com/path")),
     ],
 )  # fmt: skip
-def test_a_refused_address_says_what_would_let_it_through(url: str, domains: Any, advice: str) -> None:
+def test_a_refused_address_says_what_would_let_it_through(
+    url: str, domains: Any, advice: Transcribed
+) -> None:
     flow = drawing({"a": ("http", {"url": url})})
     [(code, _, text)] = said(flow, Means(allowed=NEAR, allowed_domains=domains))
-    assert (code, text[-len(advice) :]) == ("url_refused", advice)
+    assert (code, text) == ("url_refused", advice)
 
 
 def test_a_client_is_unknown_or_has_a_secret_that_a_node_cannot_open() -> None:

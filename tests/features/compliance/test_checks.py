@@ -245,7 +245,7 @@ async def test_records_that_are_gone_shortly_before_the_period_are_a_note(leader
     monkeypatch.setattr(leader.audit_log, "gone", gone)
     near, far = [report_of("soc2", "c", day, await gathered(leader, day)) for day in days[2:]]
     assert near.coverage.is_whole
-    assert ["before the period are gone" in " ".join(each.notes) for each in (near, far)] == [True, False]
+    assert (near.notes[-1], len(near.notes)) == (transcribed(), len(far.notes) + 1)
 
 
 @pytest.mark.parametrize("tenant", [None, "t"])

@@ -10,6 +10,7 @@ import pytest
 from node.features.audit.verify import read_authorities
 from node.features.compliance.folder import verified
 from tests.cluster_process import running_cluster
+from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError
 
 pytestmark = [
@@ -26,7 +27,7 @@ def test_a_worker_answers_and_another_leader_makes_the_same_report(tmp_path):
         voter = next(each for each in cluster.alive() if each not in (worker, cluster.leader()))
         with worker.client(attempts_max=30) as client, voter.client(attempts_max=30) as admin:
             stays, goes = (f"token:{admin.access.create_token(name).id}" for name in "ab")
-            with pytest.raises(ApiError, match="ask a node that may vote"):
+            with pytest.raises(ApiError, check=transcribed()):
                 client.compliance.answer_review(keep=[stays])
             admin.compliance.answer_review(keep=[stays], take_away=[goes])
             before = client.compliance.report("soc2", *period)

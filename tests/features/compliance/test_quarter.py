@@ -22,6 +22,7 @@ from node.features.compliance.processing import readers_of
 from node.features.compliance.standards import STANDARDS
 from tests.features.compliance.quarter import DAYS, HOSTILE, plain
 from tests.marked import Refused
+from tests.transcripts import transcribed
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -63,7 +64,7 @@ def test_each_report_names_exactly_the_exceptions_that_were_put_into_the_quarter
         report = quarter.report(standard)
         spoken = {check.id for check in CHECKS if standard in check.controls}
         assert exceptions(report) == {id: records for id, records in quarter.put.items() if id in spoken}
-        assert report["coverage"]["text"] == "The audit log covers the period."
+        assert report["coverage"]["text"] == transcribed()
         jsonschema.validate(report, {"$ref": "#/components/schemas/Report", "components": components})
 
 
@@ -91,10 +92,10 @@ def test_a_period_gives_the_same_bytes_though_the_state_has_changed(quarter, wri
 
 def test_the_first_line_says_where_the_log_does_not_cover_the_period(quarter):
     young = quarter.report("soc2", first=quarter.first - timedelta(days=1000))["coverage"]
-    assert young["text"].startswith("The audit log does not cover the period: it begins on ")
+    assert young["text"] == transcribed()
     going_on = quarter.report("soc2", last="2999-12-31")
-    assert going_on["coverage"]["text"].endswith(": the period is not over.")
-    assert "is not kept" in going_on["notes"][1]
+    assert going_on["coverage"]["text"] == transcribed()
+    assert going_on["notes"][1] == transcribed()
     for day in ("2001-01-01", "2999-01-01"):
         report = quarter.report("soc2", day, day)
         assert not report["coverage"]["is_whole"]
@@ -123,7 +124,7 @@ def test_an_admin_of_a_tenant_sees_only_its_own(quarter):
     assert report == quarter.report("soc2", query="&tenant=shop")
     assert quarter.report("gdpr", by=sam)["processing"] == []
     [backups] = [check for check in report["checks"] if check["id"] == "backups-taken"]
-    assert backups["shown_by"].startswith("whoever runs the cluster")
+    assert backups["shown_by"] == transcribed()
     with pytest.raises(Refused, match="404"):
         quarter.report("soc2", by=sam, query="&tenant=default")
     with pytest.raises(Refused, match="403"):
@@ -136,7 +137,10 @@ def test_a_report_says_that_it_has_found_nothing_of_a_tenant(quarter, command, m
         command(f"compliance report soc2 --from {quarter.first} --to {quarter.last} --tenant {name}")
         for name in ("shop", "shpo")
     ]
-    assert ["is that its name?" in each for each in said] == [False, True]
+    known, misspelt = (each.splitlines() for each in said)
+    assert [line for line in misspelt if "shpo" in line and line.replace("shpo", "shop") not in known] == [
+        transcribed()
+    ]
 
 
 def test_who_may_see_a_class_is_not_said_by_rules_about_other_tenants_or_things():
@@ -170,38 +174,33 @@ def test_verify_finds_a_changed_a_missing_and_a_foreign_file(quarter, write, com
     verify = f"compliance verify {folder} --ca {quarter.node.data_dir}/security/ca.crt"
     (folder / "mine.txt").write_text("")
     said = command(verify)
-    assert f"is sound: PCI DSS 4.0.1, requirements 7, 8 and 10, {quarter.first} to {quarter.last}" in said
-    assert "no part of it: 'mine.txt'" in said
-    for name, problem in (
-        ("exceptions.csv", "was changed"),
-        ("SHA256SUMS", "is not the list"),
-        ("seal.json", "is no"),
-    ):
+    assert said == transcribed("PCI DSS 4.0.1", quarter.first, quarter.last, "mine.txt")
+    for name in ("exceptions.csv", "SHA256SUMS", "seal.json"):
         kept = (folder / name).read_bytes()
         (folder / name).write_bytes(kept[1:])
-        assert f"{name} {problem}" in command(verify, 1)
+        assert command(verify, 1) == transcribed(name)
         (folder / name).unlink()
-        assert f"{name} is missing" in command(verify, 1)
+        assert command(verify, 1) == transcribed(name)
         (folder / name).write_bytes(kept)
     seal = json.loads((folder / "seal.json").read_text())
     seal["head"]["at"] += 1
     (folder / "seal.json").write_text(json.dumps(seal))
-    assert "its signature does not fit" in command(verify, 1)
+    assert command(verify, 1) == transcribed()
 
 
 def test_the_command_says_what_is_wrong_and_writes_over_nothing(quarter, write, command):
     folder, period = write("gdpr"), f"--from {quarter.first} --to {quarter.last}"
-    assert "is not empty" in command(f"compliance report soc2 {period} --out {folder}", 2)
+    assert command(f"compliance report soc2 {period} --out {folder}", 2) == transcribed()
     said = command(f"compliance report soc2 {period} --out {folder} --force --check", 1)
-    assert said.startswith("The audit log covers the period.\n")
+    assert said.splitlines()[0] == transcribed()
     assert "workflows-agreed" in said
     assert not (folder / "processing.csv").exists()
-    assert "is before" in command("compliance report soc2 --from 2026-02-01 --to 2026-01-01", 2)
+    assert command("compliance report soc2 --from 2026-02-01 --to 2026-01-01", 2) == transcribed()
     assert "8.2.6" in command("compliance checks pci")
     for query in ("from=2026-02-30&to=2026-03-01", "to=2026-03-01", "from=2026-03-02&to=2026-03-01"):
         with pytest.raises(Refused, match="400 invalid_query"):
             quarter.root.get(f"/v1/compliance/reports/soc2?{query}")
-    with pytest.raises(Refused, match="there are soc2, "):
+    with pytest.raises(Refused, check=transcribed("soc2")):
         quarter.report("sox")
 
 
@@ -263,7 +262,7 @@ def test_a_review_by_a_form_takes_away_for_real_and_is_in_the_log(quarter, revie
     for id in taken:
         form = form.replace(f"? {id}", f"take-away {id}")
     (tmp_path / "form").write_text(form)
-    assert "kept: 1, taken away: 4, not answered: 1" in review(f"--answers {tmp_path / 'form'}")
+    assert review(f"--answers {tmp_path / 'form'}").splitlines()[-1] == transcribed(1, 4)
 
     assert sam.but(Authorization=f"Bearer {stays['text']}").get("/v1/executions")
     with pytest.raises(Refused, match="401"):
@@ -275,16 +274,16 @@ def test_a_review_by_a_form_takes_away_for_real_and_is_in_the_log(quarter, revie
     told = {each["target"]: each["about"] for each in sam.get("/v1/audit?action=reviewAccess")["records"]}
     assert set(told) == {*taken, f"token:{stays['id']}"}
     assert (told[grant], told[f"token:{stays['id']}"]) == ("take away: author for tim", "keep: operator")
-    assert "kept: 1, taken away: 4" in review(f"--answers {tmp_path / 'form'}")
+    assert review(f"--answers {tmp_path / 'form'}") == transcribed(1, 4)
     assert re.findall(r"^(?:jwt|token|g-|signer)\S+", review("--due 80d"), re.MULTILINE) == ["jwt:sam"]
 
 
 def test_a_review_refuses_what_is_not_the_reviewers_to_answer(quarter, review, tmp_path):
     others = quarter.token(quarter.ada, "of another tenant", 9)
-    assert "nothing was sent" in review(f"--keep {others['id']}", 2)
-    assert "has no" in review(f"--take-away token:{others['id']}", 4)
-    assert "your own login" in review("--take-away jwt:sam", 4)
-    assert "choose one" in review("--keep jwt:sam --take-away jwt:sam", 2)
+    assert review(f"--keep {others['id']}", 2) == transcribed()
+    assert review(f"--take-away token:{others['id']}", 4) == transcribed()
+    assert review("--take-away jwt:sam", 4) == transcribed()
+    assert review("--keep jwt:sam --take-away jwt:sam", 2) == transcribed()
     (tmp_path / "form").write_text("# a remark\nperhaps jwt:sam\n")
     assert "line 2" in review(f"--answers {tmp_path / 'form'}", 2)
     with pytest.raises(Refused, match="403"):
@@ -299,11 +298,12 @@ def test_on_a_terminal_a_review_asks_for_each_and_once_more_before_it_takes(quar
     ids = [each["id"] for each in lab.get("/v1/access/review")["entries"] if not each["is_own"]]
     keys = [{made[0]: "k", made[1]: "t"}.get(id, "s") for id in ids]
     monkeypatch.setattr("cli.access_review._has_terminal", lambda: True)
-    for sure, result in (("n", "kept: 1, taken away: 0"), ("y", "kept: 1, taken away: 1")):
+    for sure, taken in (("n", "0"), ("y", "1")):
         monkeypatch.setattr("sys.stdin", io.StringIO("\n".join([*keys, sure, ""])))
         said = review("")
-        assert "another admin reviews it" in said
-        assert result in said
+        own_entry, outcome = said.partition("2/")[0], said.rpartition("[y/N]: ")[2]
+        assert own_entry.splitlines()[-1] == transcribed()
+        assert re.findall(r"\b\d+\b", outcome.replace(made[1], ""))[:2] == ["1", taken]
     assert [each["id"] for each in lab.get("/v1/access/review")["entries"] if each["id"] in made] == made[:1]
 
 
@@ -355,7 +355,7 @@ def test_an_urgent_review_adds_no_rule_against_whoever_is_to_agree(quarter):
     rule += 'forbid (principal, action == Action::"access:manage", resource);'
     pam.send("PUT", "/v1/access/rules", {"text": rule})
     waits = pam.post("/v1/access/review", take_away=["jwt:rex"])
-    assert "however urgent" in json.dumps(pam.post(f"/v1/decisions/{waits['request']}/urgent", reason="now"))
+    assert pam.post(f"/v1/decisions/{waits['request']}/urgent", reason="now")["outcome"] == transcribed()
     assert pam.post("/v1/access/review", take_away=["jwt:rex"])["request"] != waits["request"]
     rex.get("/v1/kv")
     other = pam.post("/v1/access/review", keep=["jwt:rex"])
@@ -391,7 +391,7 @@ def test_a_form_is_read_as_people_save_it(review, form):
     ):
         assert json.loads(form(content))["kept"] == ["jwt:zoë"]
     assert "line 1" in form(b"? take-away jwt:lee\n", 2)
-    assert "line 2 is no text in UTF-8" in form("#\nkeep jwt:zoë".encode("cp1252"), 2)
+    assert form("#\nkeep jwt:zoë".encode("cp1252"), 2) == transcribed(2, "UTF-8")
 
 
 def test_a_form_takes_nothing_from_a_namesake(review, form):

@@ -84,7 +84,8 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
     assert refused.output.count(f"`thaiyyal-node connections allow first {echo.place}`") == 2
     assert "Bearer wrong-one" not in echo.logins
     cli(worker, "allow", "first", echo.place)
-    assert cli(worker, "test", "first").output.count("failed at token") == 2
+    failed = json.loads(cli(worker, "test", "first", "--json").stdout)["nodes"]
+    assert [each["field"] for each in failed] == ["token"] * 2
     assert cli(worker, "test", "first", "-f", "token=@-", input="right-one").exit_code == 0
     assert "answered 401" in cli(worker, "show", "first").output, "what is only tried changes nothing"
     (tmp_path / "token").write_text("right-two\n")
@@ -103,7 +104,7 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        ("unseen token\r", "kept"),
+        ("unseen token\r", None),
         ("unseen" * 700 + "\r", "token=@FILE"),
         ("-----BEGIN\runseen\r", "token=@FILE"),
     ],
@@ -118,15 +119,15 @@ def test_a_terminal_shows_nothing_of_a_secret_and_no_piece_of_one_is_kept(voter,
         try:
             eventually(lambda: "token:" in screen.text() and not screen.echoes, what="the question")
             screen.type(keys)
-            assert (process.wait(30) == 0) == (said == "kept")
+            assert (process.wait(30) == 0) == (said is None)
         finally:
             process.kill()
         assert screen.echoes
         assert not select.select([screen.theirs], [], [], 0)[0], "nothing is left for the shell"
-    assert said in screen.text()
+    assert said is None or said in screen.text()
     assert "unseen" not in screen.text()
     client.connections.test("typed")
-    assert echo.logins[-1] == ("Bearer unseen token" if said == "kept" else "Bearer as-before")
+    assert echo.logins[-1] == ("Bearer unseen token" if said is None else "Bearer as-before")
     client.connections.remove("typed")
 
 
@@ -186,7 +187,7 @@ def test_tenants_roles_and_rules_decide_and_the_audit_log_has_it(voter, client, 
         ]
     assert client.connections.get("ours").last_error is None
     put_rules(voter, f'forbid (principal, action == Action::"connect", resource == Host::"{echo.place}");')
-    assert all("forbids it" in each.text for each in client.connections.test("ours").nodes)
+    assert [each.text for each in client.connections.test("ours").nodes] == [transcribed()] * 2
     put_rules(
         voter, 'forbid (principal, action == Action::"workflows:write", resource == Connection::"ours");'
     )
@@ -277,13 +278,13 @@ def test_an_allowance_holds_for_the_connections_own_host_and_steps_only(voter, c
     with echoing() as other:
         client.connections.allow("own", other.place)
         assert not run(voter, "on", far("http", client="own", url="/", query={"to": "/v1/b"}))["error"]
-        for data, said in (
-            ({"client": "own", "url": "/", "query": {"to": other.url}}, "blocked"),
-            ({"client": "filed", "url": "/"}, "blocked"),
-            ({"url": echo.url}, "blocked"),
-            ({"client": "{{ 'own' }}", "url": "/"}, "fixed text"),
+        for data in (
+            {"client": "own", "url": "/", "query": {"to": other.url}},
+            {"client": "filed", "url": "/"},
+            {"url": echo.url},
+            {"client": "{{ 'own' }}", "url": "/"},
         ):
-            assert said in run(voter, "on", far("http", **data))["error"]["message"]
+            assert run(voter, "on", far("http", **data))["error"]["message"] == transcribed()
         assert not other.logins
 
 

@@ -140,13 +140,18 @@ async def test_an_allowance_opens_one_private_host_at_one_port():
     assert await reaching.addresses(SHOP, "DB.test.", 5432) == ["10.0.0.5"]
     assert await reaching.addresses(SHOP, "far.test", 1)
     for host, port, said, field in (
-        ("db.test", 22, "`THAIYYAL_TENANT=acme thaiyyal-node connections allow shop db.test:22`", "brokers"),
-        ("both.test", 5432, "allow shop both.test:5432", ""),
-        ("link.test", 1, "only whoever runs the node", ""),
-        ("/a/socket", 1, "a name has", ""),
-        ("none.test", 1, "no such host", ""),
+        (
+            "db.test",
+            22,
+            transcribed("THAIYYAL_TENANT=acme thaiyyal-node connections allow shop db.test:22"),
+            "brokers",
+        ),
+        ("both.test", 5432, transcribed("allow shop both.test:5432"), ""),
+        ("link.test", 1, transcribed(), ""),
+        ("/a/socket", 1, transcribed(), ""),
+        ("none.test", 1, transcribed(), ""),
     ):
-        with pytest.raises(HostFailed, match=said) as caught:
+        with pytest.raises(HostFailed, check=said) as caught:
             await reaching.addresses(SHOP, host, port)
         assert caught.value.field == field
     with pytest.raises(HostFailed, match="allowlist"):
@@ -160,13 +165,13 @@ def test_an_allowed_folder_opens_neither_the_nodes_files_nor_where_links_lead(tm
     reaching, stock = Reaching(Settings(), [f"{tmp_path}/a/node"]), replace(SHOP, allowed=(f"{tmp_path}/a",))
     assert reaching.path(stock, f"{tmp_path}/a/./x.db") == f"{tmp_path}/a/x.db"
     for path, said in (
-        ("a/node/live.db", "belongs to the node"),
-        ("a/in/live.db", "belongs to the node"),
-        ("a/steps.py", "belongs to the node"),
-        ("a/out/x.db", f"allow shop {tmp_path}/b`"),
-        ("a/../ab/x.db", f"allow shop {tmp_path}/ab`"),
+        ("a/node/live.db", transcribed()),
+        ("a/in/live.db", transcribed()),
+        ("a/steps.py", transcribed()),
+        ("a/out/x.db", transcribed(f"allow shop {tmp_path}/b`")),
+        ("a/../ab/x.db", transcribed(f"allow shop {tmp_path}/ab`")),
     ):
-        with pytest.raises(HostFailed, match=said):
+        with pytest.raises(HostFailed, check=said):
             reaching.path(stock, f"{tmp_path}/{path}")
 
 

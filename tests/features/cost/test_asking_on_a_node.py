@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -88,7 +89,7 @@ async def test_a_step_beyond_every_member_is_registered_with_a_warning(
     (tmp_path / "huge.json").write_text(json.dumps(HUGE))
     done = await asyncio.to_thread(run_cli, "workflows", "register", str(tmp_path / "huge.json"), node=node)
     assert done.returncode == 0
-    assert "warning: step 'show' needs 9 TiB; the largest node has" in done.stderr
+    assert re.search(r"'show'.*9 TiB", done.stderr)
     assert "warnings" not in node.request("GET", "/v1/workflows/huge")
 
 
@@ -145,7 +146,7 @@ async def test_below_feature_level_14_only_the_earlier_limits_are_set() -> None:
     async with level2(level=13) as it:
         admitting = Admitting(it.engine)
         for quota, keep in ((Quota(share=2.0), ()), (Quota(), QUOTA_ADMITS)):
-            with pytest.raises((Conflict, Unavailable), match="feature level 14"):
+            with pytest.raises((Conflict, Unavailable), check=transcribed(14)):
                 await admitting.set_quota("a", quota, keep)
         assert await admitting.set_quota("a", Quota(5), QUOTA_RUNS) is None
         assert dict(it.engine.state.access.quotas) == {"a": Quota(5)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from urllib.error import HTTPError
@@ -58,29 +59,18 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
     ann.register(order=BUYS, tell=workflow("inputs.text"))
     ann.do("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
     said = cost(served, "budget shop --month 0.40 --warn 80% --notify tell --except-priority 9")
-    assert "shop:month  used up" in said
+    assert said.splitlines()[0] == transcribed("shop:month")
     held = ann.do("POST", "/v1/executions", {"workflow_id": "order"})["id"]
-    assert "the budget shop:month is used up" in ann.do("GET", f"/v1/executions/{held}/why")["text"]
+    why = ann.do("GET", f"/v1/executions/{held}/why")["text"]
+    assert re.sub(r" \d.*", "", why) == transcribed("shop:month")  # The rest depends on today's date.
     [line] = [each for each in cost(served, "budgets").splitlines() if each.startswith("shop:")]
-    assert line.split() == [
-        "shop:month",
-        "used",
-        "up",
-        "0.40",
-        "0.40",
-        "EUR",
-        "100",
-        "%",
-        "hold",
-        "1",
-        "already",
-    ]
+    assert line == transcribed("shop:month", "0.40", "EUR", 100, "hold", 1)
 
     def told():
         id = ann.do("GET", f"{BUDGETS}/shop:month")["notices"][0]["execution_id"]
         return id and ann.do("GET", f"/v1/executions/{id}").get("final_output")
 
-    assert "0.4 of 0.40 EUR are spent" in eventually(told, what="its notice")
+    assert eventually(told, what="its notice") == transcribed("0.4", "0.40 EUR")
     [raised] = json.loads(cost(served, "budget shop --month 5 --except-priority none --json"))
     assert [raised[name] for name in ("state", "warn", "notify", "except_priority")] == [
         "free",
@@ -91,7 +81,7 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
     assert ann.do("GET", f"/v1/executions/{held}?wait_s=20")["status"] == "completed"
     served.request("PUT", f"{BUDGETS}/shop:day", {"amount": "9"})
     assert "--period" in cost(served, "budget shop --remove", 2)
-    assert "shop:day is removed" in cost(served, "budget shop --remove --period day")
+    assert cost(served, "budget shop --remove --period day") == transcribed("shop:day")
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
 
 
@@ -120,10 +110,10 @@ def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
     served.request("PUT", f"{BUDGETS}/default:day:dear", {"amount": "0.1"})
     command = [sys.executable, "-m", "cli.main", "run", "--id", "dear", "--node", served.address]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as running:
-        told = next(line for line in running.stderr if "waits" in line)
+        told = next(line for line in running.stderr if "default:day:dear" in line)
         served.request("DELETE", f"{BUDGETS}/default:day:dear")
         assert running.wait(30) == 0
-    assert "the budget default:day:dear is used up" in told
+    assert re.sub(r" \d.*", "", told) == transcribed()  # The rest depends on the time of day.
 
 
 def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
@@ -167,16 +157,17 @@ def test_a_tenant_sees_its_own_as_far_as_rules_let_it_and_lifts_none(served):
             ("bad:day", {"amount": each}, "400 amount")
             for each in ("0", "-1", "1e3", "NaN", "1" * 10, 5, None)
         ],
-        ("bad:day", {"warn": 0.5}, "400 amount: there is no budget bad:day yet"),
+        ("bad:day", {"warn": 0.5}, "400 amount"),
         ("bad:day", {"amount": "1", "warn": 80}, "400 warn"),
         ("bad:day", {"amount": "1", "notify": "nobody"}, "404"),
-        ("bad:day:typo", {"amount": "1"}, "404 no workflow 'typo'"),
+        ("bad:day:typo", {"amount": "1"}, "404"),
         *[(id, {"amount": "1"}, "400 id") for id in ("bad", "bad:week", "bad:day:", ":day", "*:day")],
     ],
 )
 def test_bad_input_is_refused_and_named(served, id, body, said):
     status, problem, _ = refused(served, "PUT", f"{BUDGETS}/{id}", body)
     assert f"{status} {problem['detail']}".startswith(said)
+    assert problem["detail"] == transcribed()
 
 
 async def test_whoever_agrees_to_a_change_sees_what_it_replaces(tmp_path):

@@ -144,7 +144,7 @@ def test_whoever_works_in_one_tenant_gets_no_lines_of_the_others(served, monkeyp
     monkeypatch.setenv("THAIYYAL_TENANT", "shop")
     shown = run_cli("cost", "--by", "tenant", node=served)
     assert [line.split()[0] for line in shown.stdout.splitlines()] == ["shop", "total"]
-    assert shown.stderr.splitlines()[0].endswith("in EUR; the total includes 0.756 for meters")
+    assert shown.stderr.splitlines()[0] == transcribed("EUR", "0.756")
     rows = rows_in(run_cli("cost", "export", node=served).stdout)
     assert {row["SubAccountName"] for row in rows} == {"shop"}
 
@@ -161,7 +161,9 @@ def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(
     )
     (file := tmp_path / "p.toml").write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
     try:
-        assert "no row fits" in run_cli("cost", "prices", "set", str(file), node=served).stderr
+        assert (
+            run_cli("cost", "prices", "set", str(file), node=served).stderr.splitlines()[-1] == transcribed()
+        )
         kept = served.request("GET", "/v1/cost/prices")
         assert kept["meters"] == [
             {"name": "llm_tokens", "price": "0.10", "per": 1000, "valid_from": "2020-01-01"}
@@ -169,8 +171,7 @@ def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(
         assert kept["nodes"][0]["labels"] == {"preemptible": "true", "ü b": '\x1b"😀'}
         shown = run_cli("cost", "--by", "tenant", "--last", "2d", node=served)
         assert shown.stdout.splitlines() == ["shop\t0.183\t100.0 %", "lab\t0.000\t0.0 %", "total\t0.183\t"]
-        assert f"counted as 0: nodes with class={FORMULA}" in shown.stderr
-        assert "counted as 0: the meter sms" in shown.stderr
+        assert shown.stderr == transcribed(f"class={FORMULA}", "sms")
 
         file.write_text(run_cli("cost", "prices", "show", node=served).stdout)
         assert json.loads(run_cli("cost", "prices", "set", str(file), "--json", node=served).stdout) == kept
@@ -178,7 +179,7 @@ def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(
         file.write_text('currency = "EUR"\n[[nodes]]\nper_hour = 1\n\n[[nodes]]\nper_hour = 2\n')
         refused = run_cli("cost", "prices", "set", str(file), node=served)
         assert refused.returncode == 1
-        assert "[[nodes]] of line 5: overlaps with [[nodes]] of line 2" in refused.stderr
+        assert refused.stderr == transcribed("[[nodes]]", 5, 2)
 
         misspelt = {"currency": "EUR", "nodes": [{"per_hour": "1", "parts": {"cpu": "0.5", "ram": "0.5"}}]}
         assert served.request("PUT", "/v1/cost/prices", misspelt)["unoffered_parts"] == ["ram"]

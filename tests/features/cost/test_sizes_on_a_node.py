@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -11,6 +12,8 @@ import pytest
 
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.hands import wait_fresh
+from tests.features.masking import mask_numbers
+from tests.transcripts import transcribed
 from thaiyyal.client import Start
 
 pytestmark = pytest.mark.timeout(120)
@@ -72,8 +75,9 @@ def test_each_step_that_runs_has_what_it_asks_for_and_its_advice(served):
 
 def test_the_command_shows_steps_and_nodes(served):
     shown = run_cli("cost", "sizes", "--node", served.address).stdout
-    assert "needs 99 more attempts" in shown
-    assert "busy; none to spare" in shown
+    steps, nodes = shown.split("\n\n")
+    assert re.search(r"^train\b.*\b99\b", steps, re.MULTILINE)
+    assert mask_numbers(nodes.splitlines()[0]) == transcribed()
     assert "THAIYYAL_TENANT=NAME" in run_cli("cost", "sizes", "of-another", node=served).stderr
 
 

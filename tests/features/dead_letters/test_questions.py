@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from node.coordinator.leader.tasks import _with_item
@@ -26,6 +24,7 @@ from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import MemoryLog, running
+from tests.waiting import until
 from workflow import codec
 from workflow.messages import RetryPolicy, StepPolicy
 
@@ -61,8 +60,7 @@ async def dead(rig, count: int = 1, plan: str = "plan", **fields) -> list[str]:
     """Start so many and wait until all are dead letters; their execution ids."""
     before = len(rig.engine.replica.state.deadletters)
     views = await rig.engine.start([rig.request(plan, **fields) for _ in range(count)])
-    while len(rig.engine.replica.state.deadletters) < before + count:
-        await asyncio.sleep(0)
+    await until(lambda: len(rig.engine.replica.state.deadletters) >= before + count, every_s=0)
     return [view.id for view in views]
 
 
@@ -243,8 +241,7 @@ async def test_many_are_redriven_by_a_filter_in_bounded_commands_each_once(tmp_p
         await dead(rig, 5, plan="other")
         changes = await change_all(engine_of(rig.engine).ask, "redrive", LetterFilter(queue="default"))
         assert (changes.matched, changes.done) == (1203, 1203)
-        while rig.engine.replica.state.deadletters.totals.made < 2 * 1203 + 5:
-            await asyncio.sleep(0)
+        await until(lambda: rig.engine.replica.state.deadletters.totals.made >= 2 * 1203 + 5)
         keys = [key for key, _ in sink.got]
         assert len(keys) == len(set(keys)) == 2 * 1203 + 5, "those that failed again were not taken twice"
         again = await change_all(
@@ -263,8 +260,7 @@ async def test_letters_and_their_age_survive_a_restart_from_the_log_and_from_the
     async with running(tmp_path, plans(), log=log, behave=sink, settings=settings) as rig:
         (redriven,) = await dead(rig)
         await change_one(engine_of(rig.engine).ask, "dl-1", "redrive", codec.encode({"order": "edited"}))
-        while not (await engine_of(rig.engine).ask(ListLetters(ALL))).items:
-            await asyncio.sleep(0)
+        await until(lambda: len(rig.engine.replica.state.deadletters), every_s=0)
         await rig.engine.flush()
         (execution_id,) = await dead(rig)
         before = (await engine_of(rig.engine).ask(ListLetters(ALL))).items

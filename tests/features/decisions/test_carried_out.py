@@ -20,8 +20,8 @@ from node.features.decisions.questions import Agree, GetRequest, TakeUp
 from node.features.kv.api import put_value
 from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
-from tests.transcripts import transcribed
-from tests.waiting import DEADLINE_S
+from tests.transcripts import Transcribed, transcribed
+from tests.waiting import until
 
 RULES = """
 @id("all") @agree("1 of finance") forbid (principal in Group::"authors",
@@ -63,20 +63,20 @@ async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
 @pytest.mark.parametrize(
     ("method", "path", "body", "why"),
     [
-        ("POST", "/api/v1/workflow/execute/nothing", None, "workflow with ID nothing not found"),
-        ("PUT", "/v1/kv/a", {"valeu": 1}, "valeu"),
-        ("POST", "/v1/executions", {"workflow_id": "payout", "version": 7}, "has no version 7"),
-        ("POST", "/api/v1/workflow/execute", CYCLE, "cycles"),  # a 500 there
-        ("PUT", "/v1/kv/a", {"valeu": "\ud83d"}, ""),
-        ("DELETE", "/v1/kv/a", None, "no value"),  # the state refuses it
+        ("POST", "/api/v1/workflow/execute/nothing", None, transcribed("workflow with ID nothing not found")),
+        ("PUT", "/v1/kv/a", {"valeu": 1}, transcribed("valeu")),
+        ("POST", "/v1/executions", {"workflow_id": "payout", "version": 7}, transcribed(7)),
+        ("POST", "/api/v1/workflow/execute", CYCLE, transcribed("cycles")),  # a 500 there
+        ("PUT", "/v1/kv/a", {"valeu": "\ud83d"}, transcribed()),
+        ("DELETE", "/v1/kv/a", None, transcribed()),  # the state refuses it
     ],
 )
 async def test_what_fails_when_it_is_carried_out_is_void_and_says_why(
-    node: Deciding, method: str, path: str, body: Any, why: str
+    node: Deciding, method: str, path: str, body: Any, why: Transcribed
 ) -> None:
     decision = await agreed(node, method, path, body)
     assert decision["status"] == "void", decision
-    assert why in decision["outcome"]
+    assert decision["outcome"] == why
 
 
 async def test_a_call_is_void_when_what_stands_there_has_changed_meanwhile(node: Deciding) -> None:
@@ -262,7 +262,7 @@ async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
     for key in ("a", "b"):
         decision = await agreed(node, "PUT", f"/v1/kv/{key}", {"value": 1})
         assert decision["status"] == "agreed"
-        assert "unexpected error" in decision["outcome"]
+        assert decision["outcome"] == transcribed()
 
     async def mended(call: Any) -> Any:
         return await (broken if call.parameters["key"] == "a" else handler)(call)
@@ -271,9 +271,11 @@ async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
     monkeypatch.setattr(background, "LOOK_S", 0.01)
     monkeypatch.setattr(questions, "TURN_S", 0.0)
     looking = asyncio.create_task(node.decisions.run())
-    async with asyncio.timeout(DEADLINE_S):
-        while (await ask(node, "root admins", "GET", "/v1/decisions/rq-2"))[1]["status"] != "done":
-            await asyncio.sleep(0.01)
+
+    async def is_done() -> bool:
+        return (await ask(node, "root admins", "GET", "/v1/decisions/rq-2"))[1]["status"] == "done"
+
+    await until(is_done, every_s=0.01)
     assert not looking.done()
     looking.cancel()
     with contextlib.suppress(asyncio.CancelledError):

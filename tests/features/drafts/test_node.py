@@ -16,6 +16,7 @@ import pytest
 from node.identity.master_keys import new_key_text
 from tests.embedded_node import run_cli
 from tests.node_process import NodeProcess, node
+from tests.transcripts import transcribed
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -120,7 +121,7 @@ def test_of_saves_at_once_from_one_version_one_is_taken(served: NodeProcess) -> 
             pool.map(lambda n: ann.ask("POST", "/v1/workflows", saved(n, if_version=1)), range(1, 7))
         )
     assert sorted(status for status, _ in answers) == [201, *[409] * 5]
-    assert all("has version 2" in answer["detail"] for status, answer in answers if status == 409)
+    assert [answer["detail"] for status, answer in answers if status == 409] == [transcribed(2)] * 5
     assert ann.ask("POST", "/v1/workflows", saved(9))[1]["version"] == 3
 
 
@@ -165,7 +166,8 @@ def test_a_big_draft_is_on_no_disk_unsealed_and_commands_find_it_after_a_crash(s
     stored = b"".join(file.read_bytes() for file in served.data_dir.rglob("*") if file.is_file())
     assert zlib.compress(json.dumps(drawn).encode())[1000:1040] not in stored
     served.start()
-    assert "a new workflow" in run_cli("drafts", "list", node=served).stdout
+    listed = run_cli("drafts", "list", node=served).stdout.splitlines()
+    assert [line.split("\t")[1] for line in listed if line.startswith("big\t")] == [transcribed()]
     assert json.loads(run_cli("drafts", "show", "big", node=served).stdout) == drawn
     assert run_cli("drafts", "discard", "big", node=served).returncode == 0
     assert served.request("GET", "/v1/drafts")["drafts"] == []

@@ -211,7 +211,7 @@ async def test_a_scrub_that_fails_is_told_of_and_tried_less_often(office, monkey
         assert "scrub" not in eraser._due()
         office.wait(2)
     [wait] = (await office.step())["waits_for"]
-    assert (wait["kind"], wait["text"]) == ("disk", transcribed("n1", "free some space"))
+    assert (wait["kind"], wait["text"]) == ("disk", transcribed("n1"))
 
 
 async def test_a_learner_is_not_taken_for_a_node_without_keys(office):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 
 import jsonschema
@@ -10,6 +11,7 @@ import pytest
 
 from cli.main import main
 from tests.embedded_node import embedded_node
+from tests.features.masking import mask_numbers
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_sealing import found_in_files
 from tests.transcripts import transcribed
@@ -112,14 +114,15 @@ def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admi
         return not any(admin.get(f"/v1/executions?text={each['id']}")["executions"] for each in executions)
 
     are_gone()
-    assert data(f"erase {bob} --why request --now", 7).splitlines()[-1] == transcribed("hold a")
+    assert data(f"erase {bob} --why request --now", 7).splitlines()[-1] == transcribed()
     eventually(lambda: are_gone(other), what="retention", every_s=0.3)
     assert [admin.ended(each)["status"] for each in held] == ["completed"] * 3
     assert admin.inputs(held[0]) == {"email": "[personal, held]"}
     with admin.node.client() as client:
         [erasure], _ = client.erasure.list(only_open=True)
-        with pytest.raises(TimeoutError, match="hold a"):
+        with pytest.raises(TimeoutError) as timed_out:
             client.erasure.wait(erasure.id, timeout_s=0)
+        assert mask_numbers(str(timed_out.value)) == transcribed()
         assert client.erasure.withdraw(erasure.id).status == "withdrawn"
     for name in "abc":
         data(f"hold release {name}")
@@ -133,9 +136,9 @@ def test_a_shorter_time_says_what_goes_and_a_class_in_use_stays(admin, data):
     seen = admin.with_role("viewer").get("/v1/data/classes")
     check(admin, seen, "DataClasses")
     assert [each["may_read"] for each in seen["items"]] == [False] * 4
-    assert "used by pays" in data("class delete salary", 4)
-    eventually(lambda: "1 execution" in data("class put salary --keep 1s --dry-run"), what="age")
-    assert "1 execution will lose" in data("class put salary --keep 1s", 2)
+    assert data("class delete salary", 4) == transcribed("pays")
+    eventually(lambda: re.search(r"\b1\b", data("class put salary --keep 1s --dry-run")), what="age")
+    assert data("class put salary --keep 1s", 2) == transcribed(1)
     kept = json.loads(data("class put salary --keep 1s --yes --json"))
     assert (kept["about"], kept["may_read"]) == ("pay", True)
     eventually(lambda: "[salary, erased" in str(admin.ended(paid)["final_output"]), what="the sweep")
@@ -168,21 +171,21 @@ def test_a_call_that_waits_for_a_second_person_has_no_name_in_it(admin):
 @pytest.mark.parametrize(
     ("request_", "body", "said"),
     [
-        ("POST erasures", {"subject": "xyzzy", "why": "for Xyzzy"}, "why: is kept"),
-        ("POST erasures", {"subject": "xyzzy"}, "why: say what"),
-        ("POST erasures", {"subject": " ", "why": "r"}, "subject is empty"),
-        ("POST erasures/er-99/withdraw", None, "404"),
-        ("PUT holds/for-xyzzy", {"subject": "xyzzy", "why": "r"}, "name: is kept"),
-        ("PUT holds/h", {"subject": "xyzzy", "workflow": "w", "why": "r"}, "exactly one"),
-        ("PUT holds/h", {"workflow": "typo", "why": "r"}, "no workflow"),
-        ("PUT holds/h", {"execution": "typo", "why": "r"}, "no execution"),
-        ("PUT classes/none", {}, "name: has"),
-        ("PUT classes/a", {"keep_s": 0}, "keep_s"),
-        ("DELETE classes/payment", None, "built in"),
+        ("POST erasures", {"subject": "xyzzy", "why": "for Xyzzy"}, transcribed("why")),
+        ("POST erasures", {"subject": "xyzzy"}, transcribed("why")),
+        ("POST erasures", {"subject": " ", "why": "r"}, transcribed()),
+        ("POST erasures/er-99/withdraw", None, transcribed("404")),
+        ("PUT holds/for-xyzzy", {"subject": "xyzzy", "why": "r"}, transcribed("name")),
+        ("PUT holds/h", {"subject": "xyzzy", "workflow": "w", "why": "r"}, transcribed()),
+        ("PUT holds/h", {"workflow": "typo", "why": "r"}, transcribed()),
+        ("PUT holds/h", {"execution": "typo", "why": "r"}, transcribed()),
+        ("PUT classes/none", {}, transcribed("name")),
+        ("PUT classes/a", {"keep_s": 0}, transcribed("keep_s")),
+        ("DELETE classes/payment", None, transcribed()),
     ],
 )
 def test_what_cannot_be_is_refused_with_its_cause_and_for_an_author_at_once(admin, request_, body, said):
     method, path = request_.split()
-    for who, expected in (admin, said), (admin.with_role("author"), "403"):
-        with pytest.raises(Refused, match=expected):
+    for who, expected in (admin, said), (admin.with_role("author"), lambda error: "403" in str(error)):
+        with pytest.raises(Refused, check=expected):
             who.send(method, f"/v1/data/{path}", body)

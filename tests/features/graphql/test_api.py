@@ -17,6 +17,8 @@ import pytest
 from node.features.graphql.cursors import cursor_of
 from tests.features.graphql.hands import PATIENCE_S, QUICK, SIGNALLED, Hands, process_of
 from tests.node_process import NodeProcess, node
+from tests.transcripts import Transcribed, transcribed
+from tests.waiting import until
 
 FAILS = {
     "language": 2,
@@ -95,23 +97,23 @@ async def test_get_runs_queries_and_no_mutation(me: Hands) -> None:
 @pytest.mark.parametrize(
     ("body", "status", "words"),
     [
-        ({}, 400, "give `query`"),
-        ({"query": "{ __typename }", "variables": "{}"}, 400, "not a text with its JSON"),
+        ({}, 400, transcribed("query")),
+        ({"query": "{ __typename }", "variables": "{}"}, 400, transcribed()),
         (
             {"query": "{ __typename }", "variables": {"a": json.loads("[" * 150 + "]" * 150)}},
             400,
-            "json_depth_max",
+            transcribed("json_depth_max"),
         ),
-        ({"query": "subscription { changes { cursor } }"}, 200, "text/event-stream"),
-        ({"documentId": "sha256:00"}, 200, "documents put"),
+        ({"query": "subscription { changes { cursor } }"}, 200, transcribed("text/event-stream")),
+        ({"documentId": "sha256:00"}, 200, transcribed("documents put")),
     ],
 )
 async def test_what_is_wrong_with_a_request_is_told_with_what_to_do(
-    me: Hands, body, status: int, words: str
+    me: Hands, body, status: int, words: Transcribed
 ) -> None:
     response, answer = await me.post(body)
     assert response.status == status
-    assert words in str(answer)
+    assert json.dumps(answer, ensure_ascii=False) == words
 
 
 async def test_an_error_has_the_id_of_its_request(me: Hands) -> None:
@@ -157,7 +159,7 @@ async def test_no_page_of_another_site_asks_by_get_and_no_header_is_a_fault(me: 
                 "cross_origin",
             )
     _, answer = await me.post({"query": f"mutation {{ {START} }}"}, **{"Idempotency-Key": "k" * 199})
-    assert "up to 198 characters" in answer["errors"][0]["message"]
+    assert answer["errors"][0]["message"] == transcribed(198)
     async with me.stream('subscription { events(execution: "x") { seq } }', {"Last-Event-ID": "ÿ"}) as stream:
         assert (await stream.next())["errors"][0]["extensions"]["code"] == "invalid_value"
 
@@ -170,7 +172,7 @@ async def test_an_answer_that_is_given_up_behind_a_mutation_says_that_it_has_run
     text = f'mutation {{ startExecution(workflowId: "big") {{ workflow {{ {aliases} }} }} }}'
     [error] = (await me.post({"query": text}))[1]["errors"]
     assert error["extensions"]["limit"] == "answer_bytes_max"
-    assert error["extensions"]["what_to_do"].startswith("1 of the mutations have run")
+    assert error["extensions"]["what_to_do"] == transcribed(1)
 
 
 # ---- changes ----------------------------------------------------------------------------------------------------
@@ -280,7 +282,7 @@ async def test_a_cursor_out_of_reach_is_missed_once_and_a_wrong_one_refused(me: 
             assert [each["missed"] for each in await stream.until(bool)] == [True]
             assert not any(each["missed"] for each in await stream.until(has(await me.start("quick"))))
     async with me.stream(CHANGES % "", after="yesterday") as stream:
-        assert "is no cursor" in (await stream.next())["errors"][0]["message"]
+        assert (await stream.next())["errors"][0]["message"] == transcribed()
 
 
 async def test_equal_subscriptions_are_resolved_once_whatever_their_cursors_and_tokens(me: Hands) -> None:
@@ -425,8 +427,11 @@ async def test_operations_of_a_socket_run_side_by_side_and_end_one_by_one(me: Ha
         await socket.send_json({"type": "complete", "id": "1"})
         await socket.send_json({"type": "ping"})
         assert await socket.receive_json() == {"type": "pong"}
-        while await me.metric("thaiyyal_graphql_subscriptions"):
-            await asyncio.sleep(0.02)
+
+        async def has_ended() -> bool:
+            return not await me.metric("thaiyyal_graphql_subscriptions")
+
+        await until(has_ended, every_s=0.02)
 
 
 async def test_operations_that_are_given_up_while_the_reader_pauses_take_no_other_along(me: Hands) -> None:

@@ -172,7 +172,7 @@ def test_a_token_for_documents_runs_the_file_that_was_put_however_it_is_saved(
     assert command("access", "documents", "show", ID.removeprefix("sha256:")).out == TEXT
 
     token = command("access", "create", "wallboard", "--role", "viewer", "--documents-only")
-    assert "for trusted documents only" in token.err
+    assert token.err == transcribed()
     assert re.search(r"\twallboard\t.*\tdocuments\n", command("access", "list").out)
     with monkeypatch.context() as wallboard:
         wallboard.setenv("THAIYYAL_API_TOKEN", token.out.strip())
@@ -240,5 +240,6 @@ def test_a_mutation_that_others_have_to_agree_to_names_its_request(
         monkeypatch.setenv("THAIYYAL_API_TOKEN", client.access.create_token("ci", role="operator").text or "")
     ran = command("graphql", 'mutation { startExecution(workflowId: "payout") { id } }')
     assert (ran.status, ran.data) == (7, {"startExecution": None}), ran.err
-    assert ran.err.startswith("document:1:12: startExecution: payout waits for 1 of ")
-    assert "thaiyyal-node decisions wait rq-" in ran.err
+    assert re.sub(r"rq-\d+", "<request>", ran.err) == transcribed(
+        "document:1:12: startExecution", "payout", "thaiyyal-node decisions wait <request>"
+    )

@@ -321,13 +321,13 @@ async def test_a_subscription_that_no_node_keeps_up_is_given_up() -> None:
 async def test_what_cannot_be_right_is_not_sent() -> None:
     async with scripted({"status": "ok"}) as (client, script):
         for arguments, cause in (
-            ({}, "either"),
-            ({"document": "{ a }", "document_id": "d"}, "either"),
-            ({"document": CHANGES}, "subscribe"),
-            ({"document": TOKEN, "idempotency_key": "order 17"}, "without spaces"),
-            ({"document": TOKEN, "idempotency_key": "k" * 199}, "198"),
+            ({}, transcribed()),
+            ({"document": "{ a }", "document_id": "d"}, transcribed()),
+            ({"document": CHANGES}, transcribed("subscribe")),
+            ({"document": TOKEN, "idempotency_key": "order 17"}, transcribed()),
+            ({"document": TOKEN, "idempotency_key": "k" * 199}, transcribed("198")),
         ):
-            with pytest.raises(ValueError, match=cause):
+            with pytest.raises(ValueError, check=cause):
                 await client.graphql(**arguments)
         assert not script.requests
         with pytest.raises(ApiError, check=transcribed()):

@@ -20,6 +20,7 @@ import pytest
 
 from tests.node_process import NodeProcess, node
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, Person, free_port, issuer
+from tests.transcripts import transcribed
 from thaiyyal.client import ApiError, Client, SyncClient
 from thaiyyal.kept_logins import login_for
 
@@ -94,18 +95,17 @@ def test_who_logs_in_is_known_to_every_command_and_client_until_the_logout(termi
     assert terminal.run("access", "whoami")[0] == 4
     with issuer(terminal.issuer_port):
         status, told = terminal.log_in(Person("ann"))
-        assert (status, "jwt:ann is logged in at" in told) == (0, True), told
+        assert (status, told.splitlines()[-1]) == (0, transcribed("jwt:ann")), told
         file = terminal.home / "thaiyyal-node/logins.json"
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         status, told = terminal.run("access", "whoami")
-        assert "jwt:ann: viewer in all tenants" in told
-        assert "by: thaiyyal-node login, renewed by itself" in told
+        assert told == transcribed("jwt:ann", "viewer", "thaiyyal-node login")
         with SyncClient(terminal.node.address) as client:
             assert client.access.whoami()["subject"] == "jwt:ann"
         token = terminal.kept()["refresh_token"]
-        assert terminal.run("logout", terminal.node.address) == (0, "logged out\n")
+        assert terminal.run("logout", terminal.node.address) == (0, transcribed())
         assert terminal.run("access", "whoami")[0] == 4
-        assert terminal.run("logout") == (1, f"Error: there is no login for {terminal.node.address}\n")
+        assert terminal.run("logout") == (1, transcribed(terminal.node.address))
         with pytest.raises(Exception, match="410"):
             terminal.node.request("POST", "/v1/login:renew", {"refresh_token": token})
 
@@ -137,8 +137,7 @@ def test_a_login_that_is_over_says_so_and_one_whose_issuer_is_down_waits(termina
     with issuer(terminal.issuer_port):  # it knows nothing of logins before
         for _ in range(2):
             status, told = terminal.run("access", "whoami")
-            assert (status, "the login of jwt:ann at" in told) == (4, True), told
-            assert "Log in again: `thaiyyal-node login`" in told
+            assert (status, told) == (4, transcribed("jwt:ann", "thaiyyal-node login"))
         assert terminal.log_in(Person("ann"))[0] == 0
     assert terminal.run("access", "whoami")[0] == 0
 
@@ -164,7 +163,7 @@ def test_a_rule_that_wants_a_recent_login_is_met_by_a_fresh_one_alone(terminal: 
 def test_who_refuses_gets_no_login(terminal: Terminal) -> None:
     with issuer(terminal.issuer_port):
         status, told = terminal.log_in(Person("ann", refuses=True))
-    assert (status, "the login was refused in the browser (login_refused)" in told) == (4, True), told
+    assert (status, "login_refused" in told) == (4, True), told
     assert login_for(terminal.node.address) is None
 
 
@@ -174,6 +173,6 @@ def test_a_token_of_the_environment_goes_before_a_login(terminal: Terminal, monk
     monkeypatch.setenv("THAIYYAL_API_TOKEN", "tna1-wrong")
     with (
         SyncClient(terminal.node.address) as client,
-        pytest.raises(ApiError, match="unknown, or was revoked"),
+        pytest.raises(ApiError, check=transcribed()),
     ):
         client.access.whoami()

@@ -65,21 +65,16 @@ def test_the_way_has_kept_marks_and_follows_sub_workflows(served: EmbeddedNode) 
     )
     assert "input\temail\tpersonal" in marked.stdout, marked.stderr
     assert marked.stderr == transcribed("iban")
-    assert run_cli("workflows", "show", "refund", "--data", node=served).stdout.splitlines() == [
-        "about  inputs.email",
-        "",
+    assert run_cli("workflows", "show", "refund", "--data", node=served).stdout == transcribed(
+        "inputs.email",
         "payment",
-        transcribed("iban"),
-        "  is in       pay",
-        "  let go by   count",
-        "  goes to     host api.bank.example (step pay)",
-        "",
+        "iban",
+        "api.bank.example",
         "personal",
-        transcribed("email"),
-        "  is in       tell, tell/send",
-        "  goes to     workflow notify (step tell)",
-        "              host mail.example.org (step tell/send)",
-    ]
+        "tell/send",
+        "notify",
+        "mail.example.org",
+    )
     with served.client() as client:
         assert client.marks.way("refund").hosts == {
             "api.bank.example": ["payment"],

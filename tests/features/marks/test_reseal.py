@@ -87,8 +87,8 @@ def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: EmbeddedNode
         assert [viewer("GET", path) for path in paths] == before
         assert get(served, ids[0], "/at/1")["inputs"]["who"] == WHO
         done = run_cli("data", "reseal", "all", node=served)
-        assert (done.returncode, done.stdout) == (0, "3 executions sealed\n"), done.stderr
-        assert "backups made before still have the old values" in done.stderr
+        assert (done.returncode, done.stdout) == (0, transcribed(3)), done.stderr
+        assert done.stderr.splitlines()[-1] == transcribed()
         assert found_in_files(served.data_dir, WHO) == []
         assert [served.request("GET", path) for path in paths] == before
         assert WHO not in json.dumps([viewer("GET", path) for path in [*paths, "/v1/executions"]])

@@ -19,6 +19,7 @@ from node.worker.usage import bytes_given
 from tests.features.analytics.rig import tables_with
 from tests.unit.coordinator.dispatch_rig import cluster_of, stays
 from tests.unit.coordinator.plans import done
+from tests.waiting import until
 from workflow import codec
 from workflow.messages import Usage
 
@@ -54,8 +55,7 @@ class Timed:
     async def history(self, workflow, each, **fields):
         """One execution for each list of seconds, all at once, to their ends."""
         for id in [await self.start(workflow, *seconds, **fields) for seconds in each]:
-            while id in self.leader.state.executions:
-                await asyncio.sleep(0.5)
+            await until(lambda id=id: id not in self.leader.state.executions, every_s=0.5, timeout_s=3600)
 
     async def left(self, id):
         """Its range in seconds from now, or None; asked twice, as the first time may only fetch."""

@@ -16,6 +16,7 @@ from node.features.optimizing.rows import Seen
 from node.features.optimizing.state import NoteLook
 from node.features.optimizing.suggestion import Evidence
 from tests.decisions_rig import deciding, token
+from tests.features.masking import mask_numbers
 from tests.features.optimizing.paper_rig import held
 from tests.features.optimizing.rig import SINCE
 from tests.features.optimizing.trying_rig import KEY, WRITE, found, order, trying
@@ -77,15 +78,15 @@ async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig,
 
 async def test_an_empty_list_says_why(rig, typed):
     for count, says in (
-        (0, "no execution of order@1 has ended"),
-        (3, "need 20 at least"),
-        (30, "by its 33 executions"),
+        (0, transcribed("order@1")),
+        (3, transcribed(20)),
+        (30, transcribed(33)),
     ):
         if count:
             await rig.run(count)
             rig.wait(10)
         status, out, err = await typed(rig.node, "order")
-        assert (status, says in err) == (0, True), out + err
+        assert (status, err) == (0, says), out + err
 
 
 async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig, typed, monkeypatch):
@@ -115,12 +116,7 @@ async def test_show_has_the_diff_and_a_query_that_a_shell_hands_on_as_it_is(rig,
     evidence = Evidence("seen\x1b[2J", sql, ("n",), '[["\\u001b[2J"]]', 1)
     await rig.find(replace(found("a", assumes=("it stays so",), could_differ=("prices",)), evidence=evidence))
     _, out, _ = await typed(rig.node, "show", "order", "1")
-    for part in (
-        '+ step a, policy: {"timeout_s": 4}',
-        "assumes          it stays so",
-        "could differ     prices",
-    ):
-        assert part in out
+    assert out == transcribed('{"timeout_s": 4}', "it stays so", "prices")
     assert "\x1b" not in out
     pasted = out.partition("thaiyyal-node analytics sql ")[2].partition("\n\n")[0]
     assert subprocess.check_output(["sh", "-c", f"printf %s {pasted}"], text=True) == sql
@@ -144,7 +140,7 @@ async def test_try_says_how_long_it_takes_and_is_followed_to_its_end(
     await rig.find(found("a"))
     await rig.run(20)
     rig.wait(60)
-    assert "it takes at least" in (await typed(rig.node, "try", "order", "1", "--dry-run"))[1]
+    assert mask_numbers((await typed(rig.node, "try", "order", "1", "--dry-run"))[1]) == transcribed()
     assert rig.book.trying is None
     following = asyncio.create_task(typed(rig.node, "try", "order", "1", *QUICK, "--follow"))
     while not following.done() and not (rig.book.trying and rig.book.trying.release):
@@ -178,12 +174,7 @@ async def test_what_if_shows_what_happened_beside_what_would(rig, typed, tmp_pat
         rig.node, "what-if", "order", "--slots", "2", "--rate", "x0.5", "--last", "2h"
     )
     assert status == 0
-    for part in (
-        "order@1: 40 executions",
-        "what if: 2 slots on each worker, 0.5 times the starts",
-        "WHAT IF",
-    ):
-        assert part in out
+    assert out == transcribed("order@1", 40, 2, "0.5")
     assert (await typed(rig.node, "what-if", "order", "--last", "10m"))[1] == transcribed()
     (tmp_path / "new.yaml").write_text("language: 2\nnodes: []\nedges: [{source: a, target: none}]\n")
     assert "workflow_invalid" in (await typed(rig.node, "what-if", "order", "--patch", "new.yaml"))[2]
@@ -192,18 +183,18 @@ async def test_what_if_shows_what_happened_beside_what_would(rig, typed, tmp_pat
 async def test_a_workflow_may_be_called_as_a_command_and_mistakes_are_named(rig, typed):
     await rig.art.register_workflow(order(), workflow_id="show")
     for words, status, says in (
-        ("list show", 0, "no execution of show@1"),
-        ("-- show", 0, "no execution of show@1"),
-        ("show", 2, "optimize list show"),
-        ("shwo order 1", 2, "Did you mean 'show'?"),
-        ("order try 1", 2, "optimize try order 1"),
-        ("order@1", 2, "write order"),
-        ("none", 4, "workflows list"),
-        ("show order 9", 4, "no suggestion 9"),
-        ("what-if order --rate twice", 2, "as in x2"),
-        ("what-if order --rate x200", 4, "--rate: at most 100 "),
-        ("what-if order 1 --patch a.json", 2, "not both"),
-        ("try order 1 --every 9d", 4, "--every: 3 steps would take 27 days"),
+        ("list show", 0, transcribed("show@1")),
+        ("-- show", 0, transcribed("show@1")),
+        ("show", 2, transcribed("optimize list show")),
+        ("shwo order 1", 2, transcribed("'show'")),
+        ("order try 1", 2, transcribed("optimize try order 1")),
+        ("order@1", 2, transcribed("order")),
+        ("none", 4, transcribed("workflows list")),
+        ("show order 9", 4, transcribed(9)),
+        ("what-if order --rate twice", 2, transcribed("x2")),
+        ("what-if order --rate x200", 4, transcribed("--rate", 100)),
+        ("what-if order 1 --patch a.json", 2, transcribed()),
+        ("try order 1 --every 9d", 4, transcribed("--every", 3, 27)),
     ):
         ended, _, err = await typed(rig.node, *words.split())
-        assert (ended, says in err) == (status, True), f"{words}: {err}"
+        assert (ended, err) == (status, says), f"{words}: {err}"

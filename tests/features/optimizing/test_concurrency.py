@@ -177,6 +177,6 @@ def test_the_limit_of_a_step_goes_beyond_what_it_has_let_be_seen_only_with_a_per
     arrivals = bursts(200, (1, 1, 2, 12))
     [found] = served(flat, arrivals, slots=3).found("concurrency", limited(3))
     assert found.title == "call: concurrency 3 -> 6"
-    assert "never seen" in found.needs_person
+    assert found.needs_person == transcribed()
     assert found.evidence.text == transcribed("3")
     assert found.promise.low <= p95(served(flat, arrivals, slots=6, seed=2)) <= found.promise.high

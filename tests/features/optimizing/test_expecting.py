@@ -113,7 +113,7 @@ async def test_reads_are_answered_while_the_tables_fail_and_keep_the_times_that_
             assert await t.left(id) is not None
             assert await t.left(other) is None
         assert len(t.queries) == 3, "it is not tried again at once"
-        assert caplog.text.count("usual times cannot be read") == 1
+        assert [getattr(each, "event", "") for each in caplog.records].count("optimizing.times_unknown") == 1
 
 
 @virtual
@@ -262,9 +262,9 @@ async def test_a_new_leader_hands_over_at_once_what_by_the_record_outlasts_its_n
 @pytest.mark.parametrize(
     ("terms", "told"),
     [
-        ({"when": {"every": "1h"}, "finish_within": "2m"}, ", and should by "),
+        ({"when": {"every": "1h"}, "finish_within": "2m"}, transcribed()),
         ({"when": {"every": "1h"}, "finish_within": "3m"}, ""),
-        ({"when": {"every": "1m"}}, "would be skipped"),
+        ({"when": {"every": "1m"}}, transcribed()),
         ({"when": {"every": "1m"}, "concurrency": {"on_full": "queue"}}, ""),
     ],
 )
@@ -280,7 +280,7 @@ async def test_a_schedule_tells_of_a_run_that_is_expected_to_end_too_late(tmp_pa
         await schedules.sleep_until(f"{first}Z")
         await asyncio.sleep(1)
         view = await t.twice(schedules.view)
-        assert (told in view.at_risk, "is expected to end from" in view.at_risk) == (True, bool(told))
+        assert view.at_risk == told
         with acting_as(Caller("bob", "default", "unknown", "token")):
             assert (await schedules.view()).at_risk == ""
 

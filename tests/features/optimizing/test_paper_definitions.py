@@ -203,7 +203,7 @@ def test_timeouts_and_retries_change_the_times_and_the_failures():
         assert likely(what_if(definition=with_(60))) == pytest.approx(61.25, abs=0.05)
         assert likely(what_if(definition=with_(initial_interval_s=9))) == pytest.approx(39.25, abs=0.05)
         for never in (with_(max_attempts=1), with_(non_retryable=["timeout"])):
-            assert "10.0 % would fail, in place of 0.0 %" in what_if(definition=never).text
+            assert what_if(definition=never).text == transcribed("10.0 %", "0.0 %")
         too_short = what_if(definition=with_(0.25, max_attempts=1)).prediction.figures
         assert too_short.failed == pytest.approx(0.55)
 
@@ -294,7 +294,7 @@ def test_times_that_grow_with_the_calls_at_once_are_followed_up_and_down():
         assert likely(outcome) == pytest.approx(outcome.recorded.p95_s, rel=0.03), (
             "half as many, twice as quick"
         )
-        assert "call: slower with more calls at once, as was recorded" in outcome.assumes
+        assert [each for each in outcome.assumes if each.startswith("call")] == [transcribed()]
         assert what_if(definition=loop(20), beyond=2.5).verdict == "beyond_load"
 
 

@@ -11,6 +11,7 @@ import pytest
 from node.features.rules.background import REMEMBER_S
 from tests.cluster_process import running_cluster
 from tests.features.analytics.hands import wait_fresh
+from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -47,5 +48,5 @@ def test_the_work_of_another_tenant_is_replayed_and_not_told_and_a_hidden_workfl
                 )
                 # A voter applies new rules at once. A worker caches the old ones for up to REMEMBER_S.
                 time.sleep(0 if asked is voter else REMEMBER_S)
-                with pytest.raises(ApiError, match="may not"):
+                with pytest.raises(ApiError, check=transcribed()):
                     acme.optimizing.what_if("order", slots=2)

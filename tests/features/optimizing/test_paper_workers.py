@@ -116,7 +116,7 @@ def test_waits_that_nothing_explains_make_it_say_so_and_promise_nothing():
     with on_paper(history, WORK) as what_if:
         outcome = what_if(slots=8)
     assert (outcome.verdict, outcome.prediction) == ("unlike", None)
-    assert "0.102 s, and 3.1 s were recorded: 97 % off" in outcome.text
+    assert outcome.text == transcribed("0.102 s", "3.1 s", "97 %")
 
 
 def test_a_higher_priority_passes_the_other_work_by_the_order_of_the_scheduler():
@@ -189,7 +189,7 @@ def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said
     real_s = p95_on([(at / 2, ran_s) for at, ran_s in jobs_of(800, 7)], 2)
     assert twice.prediction.p95_s.low <= real_s <= twice.prediction.p95_s.high
     assert real_s > 1.2 * twice.recorded.p95_s
-    assert ["not keep up" in each.text for each in (twice, too_high)] == [False, True]
+    assert [twice.text, too_high.text] == [transcribed()] * 2
 
 
 def test_more_arrivals_keep_bursts_in_their_moments_and_even_ones_even():
@@ -205,7 +205,7 @@ def test_of_too_many_executions_the_last_are_replayed_and_that_is_said():
     for bound in ({"executions_max": 50}, {"attempts_max": 50}):
         with on_paper(queued(jobs, {"n1": 2}), WORK, **bound) as what_if:
             outcome = what_if()
-        assert "the last 50 of 200 executions" in outcome.text
+        assert outcome.text == transcribed(50, 200)
         assert (outcome.since, outcome.until) == pytest.approx(
             (SINCE + jobs[150][0], SINCE + jobs[-1][0]), abs=1e-5
         )

@@ -125,8 +125,7 @@ def test_a_patch_that_is_refused_is_a_fault_and_what_was_found_before_a_rule_rai
     assert [each.key for each in found.found] == ["good"]
     assert found.has_raised
     assert found.found[0].needs_person == transcribed()
-    for fault, words in zip(found.faults, ("timeout_s", "changes nothing", "KeyError"), strict=True):
-        assert words in fault
+    assert list(found.faults) == [transcribed("timeout_s"), transcribed(), transcribed("KeyError")]
     with pytest.raises(Unavailable):
         history.findings("later", flow(step("a")))
 

@@ -98,7 +98,7 @@ async def test_wrong_calls_are_told_what_is_wrong(rig):
     for path in ("one", "-1", "%D9%A3", "9" * 30, "0"):
         assert (await ask(rig.node, "art authors", "GET", f"{ALL}/{path}"))[0] == 404
     what_if = rig.calls.what_if
-    assert "without @" in await refused(rig.calls.suggestions("order@1"), "not_found")
+    assert await refused(rig.calls.suggestions("order@1"), "not_found") == transcribed("@")
     assert await refused(what_if("order", workflow=order(), suggestion=1), "invalid_value") == transcribed()
     assert "workers" in await refused(what_if("order", workers=0), "invalid_value")
     unknown = order() | {"edges": [{"source": "a", "target": "none"}]}

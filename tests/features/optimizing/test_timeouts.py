@@ -29,7 +29,7 @@ def test_the_timeout_of_a_request_that_hangs_is_cut_to_a_multiple_of_the_longest
     assert found.title == f"{name}: timeout 30s -> 10s"
     assert after(payload, found)[name]["data"]["timeout"] == "10s"
     assert found.evidence.text == transcribed("1,201", "2.1 s", "24")
-    assert (found.promise.text, found.needs_person) == ("-20 s for 2 %", "")
+    assert (found.promise.text, found.needs_person) == (transcribed("20 s", "2 %"), "")
     assert found.promise.low < 0.2 * 0.98 + 10 * 0.02 < found.promise.high < found.promise.before
 
 
@@ -44,7 +44,7 @@ def test_the_slow_first_call_of_a_runner_does_not_hide_the_hangs_and_a_person_de
     history = calls(hung=(10.0, TIMED_OUT), good=(0.01, 0.04))
     history.add(("quote", 1.7))
     [found] = history.found("timeouts", flow(step("quote", policy={"timeout_s": 10})))
-    assert (found.title, found.promise.text) == ("quote: timeout 10s -> 4s", "-6 s for 2 %")
+    assert (found.title, found.promise.text) == ("quote: timeout 10s -> 4s", transcribed("6 s", "2 %"))
     assert found.needs_person == transcribed()
 
 

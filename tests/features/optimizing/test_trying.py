@@ -1,5 +1,7 @@
 """A suggestion is tried by an ordinary release, and kept or turned back by what the tables say."""
 
+import re
+
 import pytest
 
 from node.coordinator.run.commands.releases import JudgeRelease
@@ -7,6 +9,7 @@ from node.coordinator.state.budgets import Budget, Terms
 from node.errors import Conflict, NotLeader, Unavailable
 from node.features.optimizing.state import BeginRound, EndRound, Try, Vouch
 from tests.decisions_rig import ask
+from tests.features.masking import mask_numbers
 from tests.features.optimizing.trying_rig import FAILING, KEY, WRITE, found, order, trying
 from tests.releases_rig import refused
 from tests.transcripts import transcribed
@@ -29,20 +32,19 @@ async def test_a_change_that_keeps_its_promise_goes_through_every_step_and_stays
     assert (rig.shares, rig.workflow.current.version, rig.outcomes) == ([30, 60, 100], 2, [(1, "kept")])
     assert (await rig.art.get_workflow("order")).payload["nodes"][0]["policy"] == {"timeout_s": 4}
     view = await rig.calls.suggestions("order")
-    assert "the mean time of a 1.02 s -> 0.4" in view["outcomes"][0]["text"]
+    assert re.search(r"1\.02 s.*0\.4", view["outcomes"][0]["text"])
+    assert mask_numbers(view["outcomes"][0]["text"]) == transcribed()
     assert view["kinds"] == [{"kind": "timeouts", "tried": 1, "kept": 1, "is_hidden": False}]
     assert await rig.open() == {2: "open"}, "what is of another step is still a patch"
 
 
-@pytest.mark.parametrize(
-    ("seconds", "says"), [({"a": 1.5}, "it is worse"), ({"a": 0.4, "b": 4}, "it is slower")]
-)
-async def test_what_is_worse_is_turned_back_in_the_first_step_before_its_time_is_over(rig, seconds, says):
+@pytest.mark.parametrize("seconds", [{"a": 1.5}, {"a": 0.4, "b": 4}])
+async def test_what_is_worse_is_turned_back_in_the_first_step_before_its_time_is_over(rig, seconds):
     await rig.try_out(1)
     await rig.step(100, after_s=1, **seconds)
     assert (rig.shares, rig.workflow.current.version, rig.outcomes) == ([30], 1, [(1, "worse")])
     release = (await rig.art.releases.labels("order")).release
-    assert (release.status, says in release.outcome) == ("turned_back", True)
+    assert (release.status, mask_numbers(release.outcome)) == ("turned_back", transcribed())
 
 
 async def test_what_fails_more_is_turned_back_by_the_judge_and_not_suggested_again(rig):
@@ -52,7 +54,7 @@ async def test_what_fails_more_is_turned_back_by_the_judge_and_not_suggested_aga
     assert (rig.shares, rig.outcomes) == ([30], [(4, "turned_back")])
     await rig.find(FAILING)
     assert await rig.open() == {}
-    assert "(turned back)" in await refused(rig.try_out(4), "not_found")
+    assert await refused(rig.try_out(4), "not_found") == transcribed()
 
 
 async def test_a_broken_promise_is_turned_back_before_all_starts_get_it_and_spares_the_one_beside_it(rig):
@@ -113,7 +115,7 @@ async def test_it_is_said_beforehand_how_long_it_takes_and_after_14_days_it_is_t
     plan = await rig.calls.plan("order", [1])
     assert plan["executions_a_day"] == pytest.approx(20, rel=0.01)
     assert plan["takes_s"] == pytest.approx(30 * DAY, rel=0.01), "30 executions at 5 % of 20 a day"
-    assert "turned back after 14" in plan["warnings"][0]
+    assert plan["warnings"][0] == transcribed(14)
     assert (rig.book.trying, len(rig.workflow.versions)) == (None, 1)
     await rig.try_out(1)
     await rig.step(3, after_s=14 * DAY - 60)
@@ -269,7 +271,7 @@ async def test_one_whose_release_cannot_begin_rests_between_attempts_and_can_be_
 
 
 async def test_wrong_calls_are_told_what_to_do_and_a_repeated_one_changes_nothing(rig):
-    assert "below 100" in await refused(rig.try_out(1, steps=[100]), "invalid_value")
+    assert await refused(rig.try_out(1, steps=[100]), "invalid_value") == transcribed(100)
     assert "14" in await refused(rig.try_out(1, every_s=5 * DAY), "invalid_value")
     assert await refused(rig.try_out(9), "not_found") == transcribed("9")
     call = rig.node, "art authors", "POST", TRY, {"numbers": [1]}

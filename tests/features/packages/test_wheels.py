@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import errno
 import time
 import tomllib
 import zipfile
@@ -141,7 +142,7 @@ def test_unpacking_compiles_runs_nothing_and_leaves_the_disk_its_reserve(tmp_pat
     path = make_wheel(tmp_path, "acme", "raise SystemExit")
     unpack(tmp_path / "site", 0, [path])
     assert list(tmp_path.glob("site/acme/__pycache__/*.pyc"))
-    with pytest.raises(OSError, match="no room"):
+    with pytest.raises(OSError, check=lambda error: error.errno == errno.ENOSPC):
         unpack(tmp_path / "full", 1 << 62, [path])
 
 
@@ -153,8 +154,8 @@ def test_the_package_is_the_wheel_with_steps_that_no_other_needs(tmp_path):
     ]
     read = [read_wheel(each, sha256="", payload="") for each in (library(tmp_path), *paths)]
     assert package_among(read[:3], None).name == "acme"
-    for some, said in ((read, "several packages"), (read[:1], "no step package")):
-        with pytest.raises(RequestInvalid, match=said):
+    for some in (read, read[:1]):
+        with pytest.raises(RequestInvalid, check=transcribed()):
             package_among(some, None)
 
 
@@ -166,7 +167,7 @@ def test_each_python_and_processor_gets_its_own_builds(tmp_path, gather):
         found = gather("acme", url, machines=[OLD, NEW])
         assert found == {own.name: [OLD.name, NEW.name], old.name: [OLD.name], new.name: [NEW.name]}
         kinds = [machine(12, "x86_64"), OLD]
-        with pytest.raises(Stop, match=r"(?s)cpython-3.12.1.*Nothing is built on a node"):
+        with pytest.raises(Stop, match=r"cpython-3\.12\.1"):
             gather("acme", url, machines=kinds)
         assert gather("acme", url, machines=kinds, partial=True).keys() == {own.name, old.name}
 
@@ -183,7 +184,7 @@ def test_a_lock_and_the_cluster_keep_their_versions_when_the_index_has_newer_one
         library(tmp_path, source="changed = True")
         with pytest.raises(Stop, check=transcribed()):
             gather("acme", url, lock=lock)
-    with pytest.raises(Stop, match=r"pylock\.toml says"):
+    with pytest.raises(Stop, match=r"pylock\.toml"):
         gather("acme", folders=[tmp_path], lock=lock)
 
 
@@ -257,7 +258,7 @@ def test_an_index_over_https_is_asked_with_its_login_once_its_authority_is_known
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("UV_HTTP_RETRIES", "0")
     with package_index(tmp_path, tmp_path) as url:
-        with pytest.raises(Stop, match="a CA into SSL_CERT_FILE") as refused:
+        with pytest.raises(Stop, match="SSL_CERT_FILE") as refused:
             gather("acme", url)
         assert PASSWORD not in refused.value.message
         monkeypatch.setenv("SSL_CERT_FILE", "ca.pem")

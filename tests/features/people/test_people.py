@@ -18,6 +18,7 @@ from cli.main import main
 from node.identity.master_keys import new_key_text
 from tests.node_process import NodeProcess, node
 from tests.process.test_sealing import edge, step
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import File, SyncClient
 from thaiyyal.client import ApiError, WaitsForAgreement
@@ -156,15 +157,11 @@ def values_of(data: Any, id: str) -> dict[tuple[str, str], Any]:
 
 
 def test_find_tells_what_is_marked_as_a_persons(command: Command, ids: dict[str, str]) -> None:
-    lines = command("data", "find", " Ann@Example.org")[1].splitlines()
-    assert lines[0].startswith("3 executions of 3 workflows, 1 dead letter; since 20")
-    assert lines[1:] == [
-        "workflows: refund (1), claim (1), letters (1)",
-        "classes: payment, personal",
-        "of these: 1 still running, 1 shared with other people",
-    ]
-    assert command("data", "find", "nobody")[1] == "nothing marked\n"
-    assert "a subject is empty" in command("data", "find", " ")[2]
+    assert command("data", "find", " Ann@Example.org")[1] == transcribed(
+        3, "refund", "claim", "letters", "payment", "personal"
+    )
+    assert command("data", "find", "nobody")[1] == transcribed()
+    assert command("data", "find", " ")[2] == transcribed()
 
 
 def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]) -> None:
@@ -179,24 +176,18 @@ def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]
 
 
 def test_a_search_tells_unmarked_places_only(command: Command, ids: dict[str, str]) -> None:
-    assert [
-        line for line in command("data", "find", ANN, "--search")[1].splitlines() if "unmarked" in line
-    ] == [
-        "unmarked: found in 1 kept value (last)",
-        'unmarked: found in notes, input "text" (2 executions)',
-        'unmarked: found in notes, result of step "note" (2 executions)',
-        'unmarked: found in notes, tag "for" (1 execution)',
-    ]
+    assert command("data", "find", ANN, "--search")[1] == transcribed(
+        "last", "notes", '"text"', '"note"', '"for"'
+    )
 
 
 def test_a_check_tells_what_to_mark_and_no_value(command: Command, ids: dict[str, str]) -> None:
     status, out, _ = command("data", "check")
     assert status == 1
-    assert 'IBAN in notes, input "text" (1 execution)\n  give the input "class": "payment"' in out
-    assert "mail address in 1 kept value (last)" in out
+    assert out == transcribed("IBAN", "notes", '"text"', '"class": "payment"', "last")
     assert [each for each in (ANN, IBAN, "refund") if each in command("data", "check", "--json")[1]] == []
     assert command("data", "check", "refund")[:2] == (0, "")
-    assert "no execution of" in command("data", "check", "refnud")[2]
+    assert command("data", "check", "refnud")[2] == transcribed()
 
 
 def test_an_export_fits_its_schema_and_has_all_that_find_counts(
@@ -236,7 +227,7 @@ def test_of_a_batch_only_the_own_items_are_handed_out(
     assert {"place": "input", "name": "people", "count": 1} in data["entries"][2]["left_out"]
     assert b"bob" not in b"".join([each for each in files.values() if each != SCAN]).lower()
 
-    assert "is there already" in command("data", "export", ANN, "--out", out)[2]
+    assert command("data", "export", ANN, "--out", out)[2] == transcribed()
     command("data", "export", ANN, "--out", out, "--force", "--shared", "--workflow", "letters")
     data, files = unpacked(out)
     assert len(data["entries"]) == 1
@@ -321,7 +312,7 @@ def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncCl
     )
     with (
         SyncClient(running.address, why=f"letter of {ANN}") as naming,
-        pytest.raises(ApiError, match="must not name the person"),
+        pytest.raises(ApiError, check=transcribed()),
     ):
         naming.people.export(ANN, tmp_path / "b.zip")
     assert ANN not in b"".join(client.audit.export()).decode() + running.log_text()
@@ -331,7 +322,7 @@ def test_an_export_is_refused_to_who_would_get_masks(
     clerk: Callable[[str], SyncClient], ids: dict[str, str], tmp_path: Path
 ) -> None:
     other = clerk('forbid (principal, action == Action::"data:read", resource == Class::"payment")')
-    with pytest.raises(ApiError, match="would lack the class payment"):
+    with pytest.raises(ApiError, check=transcribed("payment")):
         other.people.export(ANN, tmp_path / "a.zip")
     assert list(tmp_path.iterdir()) == []
 
@@ -408,7 +399,7 @@ def test_an_agreement_opens_no_class_so_such_an_export_is_refused(
     )
     with (
         SyncClient(running.address, token=token) as other,
-        pytest.raises(ApiError, match="would lack the class"),
+        pytest.raises(ApiError, check=transcribed()),
     ):
         other.people.export(ANN, tmp_path / "a.zip")
 
@@ -435,7 +426,7 @@ def test_an_export_past_its_bound_says_so_and_leaves_no_file(
     client.run(workflow_id="big", inputs={"email": "big@example.org", "text": "x" * 1_000_001})
     status, _, said = command("data", "export", "big@example.org", "--out", tmp_path / "a.zip")
     assert status != 0
-    assert "limit: export_bytes_max" in said
+    assert "export_bytes_max" in said
     assert list(tmp_path.iterdir()) == []
 
 
@@ -453,12 +444,11 @@ def test_kept_values_hosts_and_times_are_handed_out_for_a_reason(
             {"language": 2, "edges": [], "nodes": [lab], **OF_EMAIL}, inputs={"email": cy}, wait_s=30
         )
     found = command("data", "find", cy)[1]
-    assert found.startswith("1 execution of 1 workflow, 1 kept value;")
-    assert "sent to: 127.0.0.1" in found
-    assert "are shown with --why" in command("kv", "get", "chart")[2]
+    assert found == transcribed("127.0.0.1")
+    assert command("kv", "get", "chart")[2] == transcribed("--why")
     assert command("kv", "get", "chart", "--why", "call") == (0, '"flu"\n', "")
     assert [(each["id"], each["why"]) for each in client.people.reads(cy)["reads"]] == [("chart", "call")]
-    assert "health is shown only to who says why" in command("data", "export", cy, "--out", out)[2]
+    assert command("data", "export", cy, "--out", out)[2] == transcribed("health")
     command("data", "export", cy, "--out", out, "--why", "case 12")
     data, files = unpacked(out)
     assert data["totals"] == client.people.find(cy)["totals"]

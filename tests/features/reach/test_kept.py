@@ -15,6 +15,7 @@ from node.features.reach.wording import to_change, without_secrets
 from node.rights.judge import Verdict
 from node.rights.rules import read
 from node.rights.steps import StepJudge, StepName
+from node.worker.door import BY_THE_NODE
 from tests.transcripts import transcribed
 
 
@@ -115,7 +116,7 @@ def test_no_name_becomes_a_rule_of_its_own(end):
 def test_what_no_rule_can_name_is_a_comment():
     text = text_of(use("[secret key].example:443"), use("db:*"), use(OTHERS), use("ok.example:443"))
     assert len(read(text)) == 1
-    assert text.count("// NO RULE for s") == 3
+    assert text == transcribed()
 
 
 def test_connections_are_permitted_to_a_workflow_but_not_to_all_that_is_sent_along():
@@ -142,7 +143,7 @@ def test_more_hosts_than_a_tenant_has_rules_are_put_together():
 
 def test_what_the_node_has_refused_is_over_when_the_step_has_had_it_since():
     judge = StepJudge([text_of(use("db:1"))])
-    refusals = [use("db:1", refused=True, problem="this node refuses it: private"), use("db:*", refused=True)]
+    refusals = [use("db:1", refused=True, problem=f"{BY_THE_NODE}private"), use("db:*", refused=True)]
     assert answers_now(judge, "shop", refusals) == [None, None]
     assert answers_now(judge, "shop", [*refusals, use("db:1", at=2.0)]) == ["yes"] * 3
 
@@ -157,17 +158,20 @@ def test_a_name_that_only_looks_public_is_not_said_to_be_permitted_since():
 @pytest.mark.parametrize(
     ("problem", "advice"),
     [
-        ("localhost addresses are blocked", "start the nodes with --allow-localhost"),
-        ("private IP addresses are blocked (set allow_private_ips=true to permit)", "with --allow-private"),
-        ("the attempt has asked for 64 hosts already (limit: names_max=64)", "let one attempt do less"),
-        ("domain not in allowlist: db", "for whoever runs the node to allow"),
+        ("localhost addresses are blocked", transcribed("--allow-localhost")),
+        (
+            "private IP addresses are blocked (set allow_private_ips=true to permit)",
+            transcribed("--allow-private"),
+        ),
+        ("the attempt has asked for 64 hosts already (limit: names_max=64)", transcribed()),
+        ("domain not in allowlist: db", transcribed()),
     ],
 )
 def test_what_the_node_refuses_is_told_with_what_opens_it_and_with_no_rule(problem, advice):
-    verdict = Verdict("no", problem=f"this node refuses it: {problem}")
-    assert advice in to_change(StepName("shop", "w", "s"), "connect", "db:1", verdict)
+    verdict = Verdict("no", problem=BY_THE_NODE + problem)
+    assert to_change(StepName("shop", "w", "s"), "connect", "db:1", verdict) == advice
     text = text_of(use("db:1", refused=True, problem=verdict.problem))
-    assert ("db:1" in text, advice in text, "permit (" in text) == (True, True, False)
+    assert (text, "db:1" in text, "permit (" in text) == (advice, True, False)
 
 
 def test_the_rule_for_a_folder_is_told_with_the_offer_that_it_needs():

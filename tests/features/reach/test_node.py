@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.request import urlopen
@@ -14,6 +15,8 @@ from click.testing import CliRunner
 from cli.main import commands
 from tests.cluster_process import running_cluster
 from tests.door_rig import door_node, one_step, put_rules, run
+from tests.features.masking import mask_user
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.walls import needs_walls
 from thaiyyal.client import SyncClient
@@ -97,10 +100,9 @@ def test_under_the_rules_that_reach_prints_the_same_run_passes_behind_walls(serv
         CliRunner().invoke(commands, ["access", "reach", "refund", "--node", served.address]).stdout
     )
     plan = say(served, "access", "rules", "plan", str(rules))
-    assert "a first `connect` rule puts all Python steps of the tenant behind walls; 1 node has them" in plan
+    assert plan.splitlines()[1:] == [transcribed("connect", 1)]
     assert "refund/" not in plan
-    assert plan.count("behind walls") == 1
-    assert "4 rules" in say(served, "access", "rules", "put", str(rules))
+    assert say(served, "access", "rules", "put", str(rules)) == transcribed(4)
     again = run(served, "refund")
     assert (again["status"], refused(served, again)) == ("completed", [])
     assert [use["count"] for use in reach(served, "refund")["uses"]] == [2] * 4
@@ -143,16 +145,14 @@ def test_a_refusal_that_the_step_has_caught_is_told_everywhere_with_its_rule(ser
     )
     found = run(served, "payroll", one_step("peek", "try_secret", names=["shop", "bank"]))
     assert found["final_output"] == "went on"
-    texts = [
-        "step payroll/peek may not read the secret shop: rule 'not yours' forbids it",
-        "step payroll/peek may not read the secret bank: no rule permits it",
-    ]
+    texts = refused(served, found)
     rule = (
         'permit (principal == Step::"payroll/peek", action == Action::"secret", resource == Secret::"bank");'
     )
-    assert refused(served, found) == texts  # and not what the step has logged to look so
+    # The line that the step logged to imitate a refusal is not among them.
+    assert texts == [transcribed("payroll/peek", "shop", "not yours"), transcribed("payroll/peek", "bank")]
     why, doctor = say(served, "why", found["id"]), say(served, "doctor", "--json")
-    assert f"refused: {texts[1]}\n  to change it: add to the access rules: {rule}\n" in why
+    assert re.search(rf"{re.escape(texts[1])}\n.*{re.escape(rule)}\n", why)
     [finding] = [each for each in json.loads(doctor)["findings"] if each["check"] == "refused steps"]
     assert all(text in finding["text"] for text in texts)
     assert texts[0] in say(served, "logs", found["id"])
@@ -177,8 +177,7 @@ def test_a_run_that_fails_says_what_its_steps_were_refused(served, tmp_path):
     file = tmp_path / "w.json"
     file.write_text(json.dumps(workflow | {"edges": [{"source": "peek", "target": "s"}]}))
     said = say(served, "run", str(file))
-    assert "refused   step inline/peek may not read the secret bank: rule 1 forbids it\n" in said
-    assert said.count("may not read the secret shop") == 1  # that is its error
+    assert said == transcribed("inline/peek", "bank", "shop")
     assert f"thaiyyal-node why {said.split()[0]}" in said
 
 
@@ -188,14 +187,14 @@ def test_a_rule_without_an_id_is_called_by_its_number_once(served):
         'permit (principal, action == Action::"secret", resource);\n'
         'forbid (principal, action == Action::"workflows:write", resource) unless { context.signers.contains("a") };',
     )
-    assert say(served, "access", "why", "w/s", "secret", "shop").startswith("yes: rule 1 permits it\n")
-    assert say(served, "access", "why", "workflows:write", "inline").startswith("no: rule 2 forbids it")
-    assert "default: rule 2 forbids it" in say(served, "run", "examples/etl.json")
+    assert say(served, "access", "why", "w/s", "secret", "shop") == transcribed(1)
+    assert say(served, "access", "why", "workflows:write", "inline") == transcribed(2)
+    assert mask_user(say(served, "run", "examples/etl.json")) == transcribed("default", 2)
 
 
 def test_a_slip_in_a_question_about_a_step_is_told_by_what_was_typed(served):
-    assert "Error: 'db' is no HOST:PORT" in say(served, "access", "why", "w/s", "connect", "db")
-    assert "Error: 'w' is not WORKFLOW/STEP_ID" in say(served, "access", "why", "w", "connect", "db:1")
+    assert say(served, "access", "why", "w/s", "connect", "db") == transcribed("db", "HOST:PORT")
+    assert say(served, "access", "why", "w", "connect", "db:1") == transcribed("WORKFLOW/STEP_ID")
 
 
 @needs_walls
@@ -203,18 +202,16 @@ def test_behind_walls_a_name_a_port_and_a_folder_without_a_rule_are_told_as_refu
     put_rules(
         served, f'permit (principal, action == Action::"connect", resource == Host::"localhost:{ports[0]}");'
     )
-    for step, wish in [
-        (one_step("s", "fetch", url="https://other.example/"), "connect to other.example:443"),
-        (one_step("s", "await_knock", port=ports[1]), f"connect to localhost:{ports[1]}"),
-        (one_step("s", "save", path="/usr/out/a.txt"), "write to /usr/out"),
+    for step, target in [
+        (one_step("s", "fetch", url="https://other.example/"), "other.example:443"),
+        (one_step("s", "await_knock", port=ports[1]), f"localhost:{ports[1]}"),
+        (one_step("s", "save", path="/usr/out/a.txt"), "/usr/out"),
         (
             one_step("s", "fetch", url="http://SECRET.example/", secret="shop"),
-            "connect to [secret shop].example:80",
+            "[secret shop].example:80",
         ),
     ]:
-        assert refused(served, run(served, "walled", step)) == [
-            f"step walled/s may not {wish}: no rule permits it"
-        ]
+        assert refused(served, run(served, "walled", step)) == [transcribed("walled/s", target)]
     assert SECRET.lower() not in (json.dumps(reach(served, "walled")) + served.log_text()).lower()
     assert refused(served, run(served, "walled", one_step("s", "save", path="/tmp/not/made.txt"))) == []
 

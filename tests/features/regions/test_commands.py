@@ -19,8 +19,10 @@ import pytest
 from node.sites import MAY_BE_CUT_OFF
 from tests.cluster_process import Cluster, running_cluster
 from tests.embedded_node import run_cli
+from tests.features.masking import mask_user
 from tests.forks import AS_SCRIPT
 from tests.node_process import NodeProcess
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 from thaiyyal.regions import Regions
@@ -64,7 +66,7 @@ def test_a_node_without_a_region_says_how_to_begin_and_has_no_word_of_regions_el
         node = cluster.leader()
         shown = run_cli("regions", node=node)
         assert (shown.returncode, shown.stdout) == (0, "")
-        assert "restart the nodes one by one with --region" in shown.stderr
+        assert shown.stderr == transcribed("--region")
         assert "region" not in json.dumps(node.request("GET", "/v1/cluster/members"))
         with urlopen(f"{node.address}/metrics", timeout=30) as metrics:
             assert b"thaiyyal_region" not in metrics.read()
@@ -83,8 +85,8 @@ def test_a_worker_shows_all_regions_with_their_round_trips_and_the_verdict(clust
         ["us", "2", "1", "0", "MS", "-", "MS"],
         ["ap", "1", "1", "(witness)", "0", "MS", "MS", "-"],
     ]
-    assert shown[4] == "survives the loss of any region · a commit takes MS"
-    assert "\n3 regions: survives the loss of any region · " in run_cli("status", node=worker).stdout
+    assert shown[4] == transcribed("MS")
+    assert f"{view(worker).verdict} · " in run_cli("status", node=worker).stdout
 
 
 def test_members_have_region_and_witness_as_fields_and_only_their_own_labels(cluster: Cluster) -> None:
@@ -110,12 +112,12 @@ def test_tasks_are_counted_for_the_region_in_which_they_run(cluster: Cluster) ->
 def test_what_is_no_region_and_no_time_of_a_drill_is_refused(cluster: Cluster) -> None:
     with cluster.client() as client:
         for call, code, says in (
-            (lambda: client.regions.drain("Eu/West"), "invalid_value", "no name of a region"),
-            (lambda: client.regions.drain("mars"), "not_found", "there are: ap, eu, us"),
-            (lambda: client.regions.drill("us", for_s=1), "invalid_value", "for_s"),
-            (lambda: client.regions.end_drill("us"), "not_found", "no drill of us runs"),
+            (lambda: client.regions.drain("Eu/West"), "invalid_value", transcribed()),
+            (lambda: client.regions.drain("mars"), "not_found", transcribed("ap, eu, us")),
+            (lambda: client.regions.drill("us", for_s=1), "invalid_value", transcribed("for_s")),
+            (lambda: client.regions.end_drill("us"), "not_found", transcribed("us")),
         ):
-            with pytest.raises(ApiError, match=says) as refused:
+            with pytest.raises(ApiError, check=says) as refused:
                 call()
             assert refused.value.code == code
 
@@ -134,13 +136,13 @@ def test_a_drill_is_asked_about_first_and_ended_from_another_region(cluster: Clu
     until(node, lambda found: found.survives_any_loss)
     unasked = run_cli("regions", "drill", "ap", "--for", "10m", node=node)
     assert (unasked.returncode, view(node).drills) == (2, ())
-    assert "Let all nodes of ap fall silent for 10 min?" in unasked.stderr
+    assert unasked.stderr == transcribed("ap", "10 min")
     begun = run_cli("regions", "drill", "ap", "--for", "10m", "--yes", "--detach", node=node)
     assert "regions drill ap --end" in begun.stderr
     until(node, lambda found: found.regions[-1].status == "silent")
     ended = run_cli("regions", "drill", "ap", "--end", node=node)
     assert ended.returncode == 0
-    assert re.fullmatch(r"the drill of ap stopped: .*all is as before\n", ended.stdout)
+    assert mask_user(ended.stdout) == transcribed("ap")
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a drill lasts its time")
@@ -151,12 +153,11 @@ def test_the_command_outlasts_the_silence_of_its_node_and_ctrl_c_says_what_goes_
     with subprocess.Popen([*AS_SCRIPT, *words], stderr=subprocess.PIPE, text=True) as first:
         until(node, lambda found: found.leader_id is None and found.drill)
         first.send_signal(signal.SIGINT)
-        assert f"the drill of {region} goes on" in first.communicate(timeout=30)[1]
+        assert f"drill {region} --end" in first.communicate(timeout=30)[1]
     assert first.returncode == 130
-    assert "ask one of another region" in run_cli("regions", "drill", region, "--end", node=node).stderr
-    assert node.request("GET", "/v1/cluster")["next"].endswith(
-        f"A drill of {region} runs, and ends by itself"
-    )
+    refusal = run_cli("regions", "drill", region, "--end", node=node).stderr
+    assert re.sub(rf"\b{region}\b", "<region>", refusal) == transcribed()
+    assert re.search(rf"\b{region}\b", node.request("GET", "/v1/cluster")["next"])
     report = json.loads(run_cli("regions", "drill", region, "--follow", "--json", node=node).stdout)
     assert (report["outcome"], report["not_as_before"]) == ("completed", [])
     assert report["pause_s"] > 0
@@ -167,7 +168,12 @@ def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluste
     cluster.nodes["ap"].kill()
 
     def seen_by(name: str) -> Regions:
-        return until(cluster.nodes[name], lambda found: "either us is cut off" in found.verdict)
+        return until(
+            cluster.nodes[name],
+            lambda found: (
+                found.leader_id is None and [each.name for each in found.regions if each.nodes_up] == ["us"]
+            ),
+        )
 
     with ThreadPoolExecutor() as at_once:
         asked = [at_once.submit(seen_by, name) for name in ("us", "w")]
@@ -177,5 +183,5 @@ def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluste
         )
         views = [each.result() for each in asked]
     for found in views:
-        assert (found.leader_id, found.survives_any_loss) == (None, None)
+        assert (found.leader_id, found.survives_any_loss, found.verdict) == (None, None, transcribed("us"))
         assert [(each.name, each.nodes_up) for each in found.regions] == [("eu", 0), ("us", 2), ("ap", 0)]

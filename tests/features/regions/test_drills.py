@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import re
 
 import pytest
 
@@ -37,7 +38,7 @@ async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_do
         assert drill.pause_s == pytest.approx(6.0, abs=0.3)
         assert drill.returned_at - drill.silent_at == pytest.approx(20, abs=0.3)
         assert (world.leader, world.silent) == ("eu1", set())
-        assert detail(world).endswith("of us took over; no task was repeated; all is as before")
+        assert re.sub(r"\bus\d", "<node>", detail(world)) == transcribed("us")
 
 
 @virtual
@@ -71,10 +72,10 @@ async def test_a_write_that_does_not_end_has_it_called_off_and_is_named(tmp_path
         id = await world.start("long")
         await world.drill(region)
         await asyncio.sleep(2)
-        assert f"it waits for step s0 of execution {id} on us" in detail(world)
+        assert re.sub(r"\bus\d", "<node>", detail(world)) == transcribed("s0", id, "<node>")
         drill = await world.report()
         assert (drill.outcome, drill.silent_at) == ("called_off", None)
-        assert f"step s0 of execution {id}" in drill.reason
+        assert re.sub(r"\bus\d", "<node>", drill.reason) == transcribed("s0", id)
         assert drill.ended_at - drill.asked_at == pytest.approx(patience_s, abs=1)
         assert not any(hush.times for hush in world.hushes.values())
         assert (await world.ended(await world.start("eu"))).status == "completed"
@@ -141,7 +142,9 @@ async def test_no_write_is_held_for_a_leader_from_before_that_has_not_caught_up(
         world.behind = {"eu1"}
         drill = await world.report()
         assert drill.held_at < drill.silent_at
-        assert drill.not_as_before == (f"{world.leader} leads in place of eu1",)
+        assert [each.replace(world.leader, "<leader>") for each in drill.not_as_before] == [
+            transcribed("<leader>", "eu1")
+        ]
 
 
 @virtual
@@ -157,7 +160,7 @@ async def test_a_node_that_restarts_falls_silent_again_and_one_that_stays_down_i
         drill = await world.report()
         assert (drill.outcome, drill.not_as_before, world.leader) == (
             "completed",
-            ("not up again: euw",),
+            (transcribed("euw"),),
             "eu1",
         )
 
@@ -234,9 +237,7 @@ async def test_a_drain_tells_how_far_it_is(tmp_path):
         waiting = await world.start("read")
         drain = await DrainRegion("us").answer(world.coordinator, False)
         assert (drain.drained, drain.leads, drain.tasks_left, drain.steps_waiting) == (False, False, 1, 1)
-        assert drain.detail.startswith(
-            "the leader is elsewhere; 1 task left; 1 step that can run nowhere else"
-        )
+        assert drain.detail == transcribed(1)
         pool = world.all()[world.where(id)[0]].pool
         pool.finish(next(iter(pool.frames)), done(PLANS["long"], 0))
         await world.ended(id)

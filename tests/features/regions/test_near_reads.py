@@ -21,6 +21,7 @@ from node.errors import NotFound, OutcomeUnknown, Unavailable
 from node.features.steering.questions import Cancel
 from node.links.settings import LinkClass
 from tests.features.regions.near_rig import Near, NearRig, neighbour, spread
+from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import FakeWorkers
 from tests.waiting import until
 
@@ -123,11 +124,11 @@ async def test_a_region_that_is_cut_off_reads_but_not_what_it_knows_to_have_chan
     await rig["b2"].engine.ask(Cancel(changed))
     rig.cut("b")
     assert await status_at(rig["b2"], other) == ("queued", True)
-    with pytest.raises(Unavailable, match="region b is cut off"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await status_at(rig["b2"], changed)
-    with pytest.raises(Unavailable, match="region b is cut off"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await status_at(rig["b2"], other, wait_s=20)
-    with pytest.raises(Unavailable, match="in this region, but it may be in another"):
+    with pytest.raises(Unavailable, check=transcribed()):
         await status_at(rig["b1"], await start(rig["a1"]))
     with pytest.raises(Unavailable, match="reaches 1 of 3 voters"):
         await read(rig["b1"].engine.ask(Cancel(other)))

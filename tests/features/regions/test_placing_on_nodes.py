@@ -13,6 +13,7 @@ import pytest
 from tests.cluster_process import running_cluster
 from tests.embedded_node import run_cli
 from tests.regions_rig import regions
+from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
@@ -40,8 +41,10 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
 
         ids = [client.start(chain(1, "until", {"file": str(gate)}, region="us-east")).id for _ in range(9)]
         assert {client.why(id)["reasons"][0]["detail"].get("worker") for id in ids[:8]} == {cluster.ids["w0"]}
-        assert "no node of region us-east is free" in run_cli("why", ids[-1], node=node).stdout
-        assert "1 (1 for us-east)" in run_cli("queues", "list", node=node).stdout
+        [reason] = client.why(ids[-1])["reasons"]
+        assert (reason["code"], reason["detail"]["region"]) == ("workers_full", "us-east")
+        assert "us-east" in run_cli("why", ids[-1], node=node).stdout
+        assert re.search(r"\b1 \(1\b.*us-east", run_cli("queues", "list", node=node).stdout)
         assert client.autoscale()["total"]["backlog_by_region"] == {"us-east": 1}
         assert [(need["labels"], need["region"]) for need in client.autoscale_work()["needs"]] == [
             ({}, "us-east")
@@ -60,7 +63,8 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
         )
         far = client.run(chain(2, prefer=["us-east"]))
         assert far.waited_for_regions_s > 0
-        assert re.search(r"\nwaited +\d\.\d+ s for other regions\n", run_cli("get", far.id, node=node).stdout)
+        shown = run_cli("get", far.id, node=node).stdout.splitlines()
+        assert [line for line in shown if re.search(r"\d\.\d+ s .*region", line)] == [transcribed()]
         asked = client.graphql(f'{{ execution(id: "{far.id}") {{ waitedForRegionsS }} }}')
         assert str(far.waited_for_regions_s) in str(asked)
         bundle = tmp_path / "far.tnx"

@@ -111,8 +111,10 @@ def test_level_1_passes_over_those_of_a_workflow_whatever_they_are_and_warns(own
     drawn = flow({"region": "eu-west"}, None, whole=own, level=level)
     stored = load(json.dumps(drawn)).canonical
     assert places(plan_of(drawn)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
-    warned = [each.path for each in findings(plan_of(drawn)) if "passed over" in each.message]
-    assert warned == [f"policy.{name}" for name in own]
+    warned = [each for each in findings(plan_of(drawn)) if each.path.startswith("policy.")]
+    assert [(each.path, each.message) for each in warned] == [
+        (f"policy.{name}", transcribed()) for name in own
+    ]
     trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s1", "step").definition
     assert places(plan_of(trial))[-1] == {}
 
@@ -156,7 +158,7 @@ def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
 async def test_below_feature_level_19_it_is_neither_started_nor_registered(drawn: Any) -> None:
     async with level2(level=18) as it:
         for attempt in (it.start(drawn), it.register("placed", drawn)):
-            with pytest.raises((Conflict, Unavailable), match=r"a policy has `\w+`; .*feature level 19"):
+            with pytest.raises((Conflict, Unavailable), check=transcribed(19)):
                 await attempt
         assert not it.engine.state.definitions
 

@@ -65,7 +65,7 @@ async def test_links_to_others_go_unanswered_until_they_time_out_and_those_insid
         assert not a.mesh.send("far", LinkClass.TASK, b"unsaid")
         assert a.mesh.send("b", LinkClass.TASK, b"inside")
         await until(lambda: "is silent for a drill of eu" in far.status("a").last_error)
-        assert [heard[2][:13] for heard in far.heard] == ["no answer for"]
+        assert [heard[2] for heard in far.heard] == [transcribed()]
         with pytest.raises(Unavailable, check=transcribed("eu")):
             await a.mesh.wait_up("far", LinkClass.TASK, timeout_s=0.05)
         assert (a.frames, far.frames, b.frames) == ([], [], [("a", b"inside")])

@@ -136,19 +136,19 @@ async def test_why_tells_what_a_step_may_do_and_what_else_decides(node):
     for step, action, thing, answer, rules, note in (
         ("refund/pay_out", "connect", "BANK.example.:443", "yes", ["bank"], ""),
         ("refund/pay_out", "connect", "other.example:443", "no", [], ""),
-        ("refund/pay_out", "connect", "other.example:80", "yes", ["web"], "are public"),
+        ("refund/pay_out", "connect", "other.example:80", "yes", ["web"], transcribed("other.example")),
         ("refund/pay_out", "connect", "10.1.2.3:80", "no", [], ""),
         ("inline/pay_out", "connect", "bank.example:443", "no", [], ""),
-        ("refnud/pay_out", "connect", "bank.example:443", "no", [], "no workflow refnud is registered"),
-        ("refund/payout", "connect", "bank.example:443", "yes", ["bank"], "has no step payout"),
-        ("refund/pay_out", "secret", "db", "yes", [], "open until a rule names `secret`"),
+        ("refnud/pay_out", "connect", "bank.example:443", "no", [], transcribed("refnud")),
+        ("refund/payout", "connect", "bank.example:443", "yes", ["bank"], transcribed("payout")),
+        ("refund/pay_out", "secret", "db", "yes", [], transcribed("secret")),
         ("refund/pay_out", "identity", "sts.example", "no", [], ""),
-        ("refund/pay_out", "identity", "thaiyyal:store:a", "no", [], "is not for steps"),
+        ("refund/pay_out", "identity", "thaiyyal:store:a", "no", [], transcribed()),
         ("refund/pay_out", "write", "/data", "no", [], ""),
     ):
         _, found = await why(node, step, action, thing)
         assert (found["answer"], found["rules"]) == (answer, rules), (step, thing)
-        assert [note in each for each in found["notes"]] == [True] * bool(note), found["notes"]
+        assert found["notes"] == ([note] if note else [])
     await put(node, "")
     assert (await why(node, "refund/pay_out", "write", "/data"))[1]["notes"][0] == transcribed()
 
@@ -156,14 +156,14 @@ async def test_why_tells_what_a_step_may_do_and_what_else_decides(node):
 async def test_why_refuses_what_names_no_step_or_thing_and_who_may_not_read_the_workflow(node):
     await put(node, BANK + kept_from_eve("workflows:read"))
     for step, action, thing, words in (
-        ("refund", "connect", "a:1", "WORKFLOW/STEP_ID"),
-        ("refund/a", "connect", "a", "does not end with a port"),
-        ("refund/a", "write", "out", "named from the root"),
-        ("refund/a", "secret", "", "is required"),
-        ("refund/a", "look", "a", "connect, secret, identity, write"),
+        ("refund", "connect", "a:1", transcribed("WORKFLOW/STEP_ID")),
+        ("refund/a", "connect", "a", transcribed()),
+        ("refund/a", "write", "out", transcribed()),
+        ("refund/a", "secret", "", transcribed()),
+        ("refund/a", "look", "a", transcribed("connect, secret, identity, write")),
     ):
         status, answer = await why(node, step, action, thing)
-        assert (status, words in answer["detail"]) == (400, True), answer
+        assert (status, answer["detail"]) == (400, words), answer
     assert (await why(node, "refund/pay_out", "secret", "db", EVE))[0] == 403
 
 
@@ -171,7 +171,7 @@ async def test_rules_are_listed_with_what_they_are_about_and_with_what_may_surpr
     folder = 'permit (principal, action == Action::"write", resource in Folder::"/data");'
     found = await put(node, folder + kept_from_eve("workflows:read"))
     assert [rule["of_steps"] for rule in found["rules"]] == [["write"], []]
-    assert ["there are no walls" in note for note in found["notes"]] == [True]
+    assert found["notes"] == [transcribed()]
     text = 'forbid (principal, action == Action::"secret", resource == Secret::"db");'
     _, planned = await ask(node, ADA, "POST", "/v1/access/rules:plan", {"text": text})
     assert planned["notes"] == [transcribed("secret")]

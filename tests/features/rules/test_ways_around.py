@@ -70,8 +70,7 @@ async def test_nobody_has_a_step_start_what_they_may_not_start(
         status, answer = await ask(node, "ada admins", "POST", path, body)
         assert (status == 403) == is_refused, (path, answer)
         if is_refused:
-            assert "step sub starts" in str(answer)
-            assert "rule wall forbids it" in str(answer)
+            assert (answer.get("detail") or answer["details"]) == transcribed("sub", "wall")
             assert "{{" not in name.partition("@")[0] or "payout" not in str(answer), (
                 "it may be hidden from them"
             )

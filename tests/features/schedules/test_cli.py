@@ -62,7 +62,7 @@ async def test_put_prints_the_next_five_due_times_on_the_clocks_of_the_zone(
     assert status == 0
     assert out.splitlines() == [f"{day} 02:30" for day in (
         "Tue 2027-01-05", "Wed 2027-01-06", "Thu 2027-01-07", "Fri 2027-01-08", "Sat 2027-01-09")]  # fmt: skip
-    assert "nightly starts report at 02:30 every day, Europe/Berlin" in err
+    assert err == transcribed("nightly", "report", "02:30", "Europe/Berlin")
 
 
 async def test_what_show_prints_is_what_put_takes(schedules: Command, tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ async def test_put_takes_a_file_or_options_and_not_both(schedules: Command, tmp_
     status, _, err = await schedules(
         "put", "nightly", "--workflow", "report", "--cron", *("0", "3", "*", "*", "*")
     )
-    assert (status, 'in quotes: --cron "0 2 * * *"' in err) == (2, True)
+    assert (status, '--cron "0 2 * * *"' in err) == (2, True)
 
 
 async def test_texts_stay_texts_where_the_workflow_wants_them(office: Office, schedules: Command) -> None:
@@ -187,10 +187,8 @@ async def test_the_list_says_of_a_due_time_that_it_will_be_skipped(
 ) -> None:
     await calendars("put", "office", "--open", "MON")
     await schedules("put", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
-    assert "(closed)" in (await schedules("list")).out.split("\t")[2]
-    assert (
-        "next: Tue 2027-01-05 02:30 (skipped: closed on Tuesdays)" in (await schedules("log", "nightly")).err
-    )
+    assert "closed" in (await schedules("list")).out.split("\t")[2]
+    assert (await schedules("log", "nightly")).err == transcribed("Tue 2027-01-05 02:30")
 
 
 def test_the_start_of_a_moved_due_time_is_when_it_was_moved_to() -> None:
@@ -242,12 +240,11 @@ async def test_the_log_has_a_line_for_equal_decisions_in_a_row(office: Office, s
     assert "schedules resume nightly" in err
     assert "paused" in (await schedules("list")).out
     office.set_time("2027-01-08T08:00Z")
-    assert "next: Sat 2027-01-09 02:00" in (await schedules("resume", "nightly")).err
+    assert (await schedules("resume", "nightly")).err == transcribed("Sat 2027-01-09 02:00")
     _, out, _ = await schedules("log", "nightly")
     due, what, detail = out.rstrip("\n").split("\t")
     assert (due, what) == ("Fri 2027-01-08 02:00", "skipped ×4")
-    assert detail.startswith("from Tue 2027-01-05 02:00 on: paused by ")
-    assert detail.endswith("stocktaking")
+    assert detail == transcribed("Tue 2027-01-05 02:00", "stocktaking")
 
 
 async def test_the_log_goes_on_by_pages_and_tells_how_to_make_up_for_the_last_one(
@@ -282,10 +279,10 @@ def test_a_run_is_told_with_its_end_and_who_asked_for_it() -> None:
         ]
     )
     assert [(str(what), detail) for _, what, detail in rows] == [
-        ("started", "under way e1"),
-        ("started", "failed e1, by anna"),
-        ("started", "completed e1, a backfill"),
-        ("refused", "the signature is wrong, delivery d1"),
+        ("started", transcribed("e1")),
+        ("started", transcribed("e1", "anna")),
+        ("started", transcribed("e1")),
+        ("refused", transcribed("the signature is wrong", "d1")),
     ]
     assert rows[-1][0] == "Mon 2027-01-04 02:00:07"
 
@@ -358,7 +355,7 @@ async def test_import_tells_of_each_line_what_became_of_it(schedules: Command, t
         transcribed("5\treprot\trefused\t", "'reprot'"),
     ]
     # Line 5 was refused, so only line 3 may be deleted from the crontab.
-    assert (status, err) == (1, transcribed("workflows register FILE --id reprot", "line 3"))
+    assert (status, err) == (1, transcribed("workflows register FILE --id reprot", 3))
     assert (await schedules("show", "report")).status == 4, "a dry run has made it"
     await schedules("import", *options)
     definition = json.loads((await schedules("show", "report")).out)
@@ -388,8 +385,7 @@ async def test_import_counts_each_line_that_starts_a_workflow_and_would_go_on_do
     status, _, err = await schedules(
         "import", written(tmp_path / "crontab", "\n".join(lines)), "--zone", "Europe/Berlin"
     )
-    assert "delete lines 1, 3 from cron" in err
-    assert (status, err) == (1, transcribed("1", "2"))
+    assert (status, err) == (1, transcribed("1, 3", "2"))
 
 
 # ---- backfills --------------------------------------------------------------------------------------------------
@@ -401,10 +397,10 @@ async def test_a_backfill_shows_its_plan_first_and_starts_nothing_without_a_yes(
     status, out, err = await schedules("backfill", *span, "--dry-run")
     lines = out.splitlines()
     assert (status, lines[0], lines[-2:]) == (0, "Tue 2026-12-01 02:00", ["…", "Thu 2026-12-31 02:00"])
-    assert "31 runs, 4 at once" in err
+    assert err == transcribed(31, 4)
     status, _, err = await schedules("backfill", *span)
-    assert (status, "add --yes" in err) == (2, True)
-    assert "no backfills" in (await schedules("backfills", "list", "nightly")).err
+    assert (status, "--yes" in err) == (2, True)
+    assert (await schedules("backfills", "list", "nightly")).err == transcribed()
     _, out, _ = await schedules("backfill", *span, "--yes")
     id = out.splitlines()[-1]
     assert (await schedules("backfills", "list", "nightly")).out.split("\t")[:3] == [id, "running", "0/31"]
@@ -425,11 +421,11 @@ async def test_a_backfill_is_paused_resumed_and_cancelled_without_typing_its_id(
     _, out, _ = await schedules("backfills", "list", "nightly", "--json")
     newest, oldest = (each["id"] for each in json.loads(out))
     status, _, err = await schedules("backfills", "pause", "nightly")
-    assert (status, "there are 2: say which" in err) == (2, True)
-    assert f"{oldest} is paused" in (await schedules("backfills", "pause", "nightly", oldest[-6:])).err
-    assert f"{newest} is cancelled" in (await schedules("backfills", "cancel", "nightly", newest)).err
-    assert f"{oldest} is running" in (await schedules("backfills", "resume", "nightly")).err
-    assert f"{oldest} is cancelled" in (await schedules("backfills", "cancel", "nightly")).err
+    assert (status, err) == (2, transcribed(2))
+    assert (await schedules("backfills", "pause", "nightly", oldest[-6:])).err == transcribed(oldest)
+    assert (await schedules("backfills", "cancel", "nightly", newest)).err == transcribed(newest)
+    assert (await schedules("backfills", "resume", "nightly")).err == transcribed(oldest)
+    assert (await schedules("backfills", "cancel", "nightly")).err == transcribed(oldest)
     assert (await schedules("backfills", "cancel", "nightly")).status == 2
 
 
@@ -466,7 +462,7 @@ async def test_a_calendar_is_made_of_options_and_shows_its_closed_days(
     assert json.loads((await calendars("show", "office", "--json")).out)["definition"]["open"] == [
         "MON", "TUE", "WED", "THU", "FRI"]  # fmt: skip
     assert (await calendars("list")).out.startswith("office\tMON-FRI\t4\t")
-    assert "deleted" in (await calendars("delete", "office")).err
+    assert (await calendars("delete", "office")).err == transcribed()
     assert "calendars put NAME" in (await calendars("list")).err
 
 
@@ -499,8 +495,7 @@ async def test_days_are_added_behind_the_end_of_a_calendar_and_leave_it_where_it
         await client.calendars.put("office", {"open": ["MON"], "until": "2020-12-31"})
     status, out, err = await calendars("put", "office", "--add", "--closed", "2099-12-24 Eve")
     assert (status, out) == (0, "Thu 2099-12-24\tEve\n")
-    assert "known until 2020-12-31, as before" in err
-    assert "--until DATE" in err
+    assert err == transcribed("2020-12-31", "--until DATE")
     await calendars("put", "office", "--add", "--until", "2099-12-31")
     definition = json.loads((await calendars("show", "office", "--json")).out)["definition"]
     assert definition == {

@@ -29,7 +29,7 @@ async def test_a_schedule_is_put_read_listed_paused_and_deleted(office: Office) 
         assert paused.paused is not None
         assert paused.paused["reason"] == "stocktaking"
         assert (await client.schedules.resume("nightly")).paused is None
-        with pytest.raises(ApiError, match="has revision 1"):
+        with pytest.raises(ApiError, check=transcribed(1)):
             await client.schedules.put("nightly", {**NIGHTLY, "priority": 1}, if_revision=0)
         await client.schedules.delete("nightly")
         with pytest.raises(ApiError, match="not_found"):
@@ -106,7 +106,7 @@ async def test_a_calendar_that_somebody_has_changed_is_not_replaced(office: Offi
     async with Client(office.address) as client:
         seen = await client.calendars.put("office", {"open": ["MON"]}, if_revision=0)
         await client.calendars.put("office", {"open": ["TUE"]}, if_revision=seen.revision)
-        with pytest.raises(ApiError, match="has revision 2"):
+        with pytest.raises(ApiError, check=transcribed(2)):
             await client.calendars.put("office", {"open": ["WED"]}, if_revision=seen.revision)
 
 
@@ -139,7 +139,7 @@ async def test_programs_without_asyncio_have_the_same_calls(office: Office) -> N
         with SyncClient(office.address) as client:
             client.calendars.put("office", {"open": ["MON"]})
             client.schedules.put("nightly", {**NIGHTLY, "calendar": "office"})
-            assert client.schedules.next("nightly", limit=1)[0].closed == "closed on Tuesdays"
+            assert client.schedules.next("nightly", limit=1)[0].closed == transcribed()
             assert (
                 client.schedules.backfill("nightly", "2026-12-01", "2026-12-04", dry_run=True).left_out == 3
             )

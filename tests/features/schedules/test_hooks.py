@@ -8,6 +8,7 @@ from __future__ import annotations
 import hmac
 import json
 import os
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -260,7 +261,7 @@ def test_stripe_and_slack_are_taken_once_and_not_when_they_are_old(
     kind = signed_by(example.body, example.secret, now)["Content-Type"]
     old = send(to.url, example.body, {**example.headers, "Content-Type": kind})
     assert old.status == 401
-    assert "the request was signed" in old.json()["detail"]
+    assert re.sub(r"\d[\w.]*", "<duration>", old.json()["detail"]) == transcribed()
     sent = signed_by(example.body, example.secret, now)
     first, again = (send(to.url, example.body, sent) for _ in range(2))
     assert (first.status, again.status) == (202, 202)

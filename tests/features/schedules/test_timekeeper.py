@@ -283,7 +283,7 @@ async def test_what_cannot_be_is_refused_and_names_what(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put("a", when={"cron": "0 * * * *"})
         await c.put("b", when={"cron": "0 * * * *"}, after=["a"])
-        with pytest.raises(Conflict, match="a after b after a"):
+        with pytest.raises(Conflict, check=transcribed()):
             await c.put("a", when={"cron": "0 * * * *"}, after=["b"])
         with pytest.raises(Conflict, check=transcribed("b")):
             await c.delete("a")

@@ -136,7 +136,7 @@ def test_one_name_is_one_secret_whether_it_is_kept_or_linked(served):
             assert places() == []
     with pytest.raises(HTTPError) as refused:
         link(served, "both", "file:../other/db")
-    assert "no . and no .." in json.load(refused.value)["detail"]
+    assert json.load(refused.value)["detail"] == transcribed()
 
 
 def test_a_check_knows_links_and_finds_a_store_that_a_node_lacks(served):
@@ -182,7 +182,7 @@ def test_tasks_wait_beyond_their_limits_for_a_store_and_keep_no_other_from_runni
     ids = {}
     for name, workflow in waiting.items():
         ids[name] = start(served, name, workflow)
-        waits(served, ids[name], "the secret flaky: its store command is not ready: the line is dead")
+        assert waits(served, ids[name], "the line is dead")["text"] == transcribed("flaky", "command")
     more = [start(served, "plain") for _ in range(20)]  # than a leader sends ahead, or stand-ins there may be
     for id in more:
         waits(served, id, "the line is dead")

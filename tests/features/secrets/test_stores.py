@@ -57,9 +57,13 @@ class Node:
     async def read(self, place, tenant="shop", step="a"):
         """The secret, or `CODE: TEXT`, or `waits: TEXT`."""
         self.place, visit, told = place, self.visit(tenant), asyncio.Future()
-        visit.on_wait = lambda _: (
-            told.done() or "answered yet" in visit.waits_for or told.set_result(visit.waits_for)
-        )
+
+        def on_wait(_):
+            is_only_slow = visit.waits_for and not self.part._trouble(tenant, "it")
+            if not told.done() and not is_only_slow:
+                told.set_result(visit.waits_for)
+
+        visit.on_wait = on_wait
         work = visit.run(self.door.give(visit, step, "secret", "it"))
         try:
             await asyncio.wait([work, told], return_when=asyncio.FIRST_COMPLETED)
@@ -297,14 +301,14 @@ async def test_a_fixed_secret_is_remembered_for_each_step_name_for_a_minute(tmp_
 @pytest.mark.parametrize(
     ("script", "found"),
     [
-        ("echo half-a-secret; echo no half-a-secret for $(cat) >&2; exit 1", "no … for … (exit status 1)"),
-        ("echo later >&2; exit 75", "its store command is not ready: later"),
-        ("yes", "more than 65536 bytes, which is the limit for a secret"),
-        ("sleep 1 & echo beside-an-agent", "beside-an-agent"),
+        ("echo half-a-secret; echo no half-a-secret for $(cat) >&2; exit 1", transcribed("no … for …", 1)),
+        ("echo later >&2; exit 75", transcribed("later")),
+        ("yes", transcribed(65536)),
+        ("sleep 1 & echo beside-an-agent", transcribed("beside-an-agent")),
     ],
 )
 async def test_a_program_denies_or_lets_wait_in_its_own_words(tmp_path, script, found):
-    assert (await program(tmp_path, script, token=True).read("command:db")).endswith(found)
+    assert await program(tmp_path, script, token=True).read("command:db") == found
 
 
 async def test_a_program_that_hangs_is_ended_and_waited_for(tmp_path):
@@ -367,4 +371,5 @@ async def test_a_standby_is_followed_to_its_leader_but_not_out_of_tls(tmp_path, 
     ):
         found = await Node(tmp_path, {"vault": {"address": standby, "ca_file": "ca.crt"}}).read("vault:a/b")
     assert bool(asked) == has_tls
-    assert ("leads to an address without TLS" in found) != has_tls
+    assert has_tls or found == transcribed("TLS")
+    assert not has_tls or "TLS" not in found

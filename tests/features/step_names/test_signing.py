@@ -72,15 +72,15 @@ async def test_a_node_gets_only_the_names_of_what_it_runs_for_the_audiences_that
             claims = jwt.decode(await leader.sign(audience=audience), options={"verify_signature": False})
             assert (claims["sub"], claims["aud"]) == ("spiffe://cluster/default/inline/s0", [audience])
         refused = [
-            ({"by": "w2"}, "node w2 does not run this attempt"),
-            ({"step": "s1"}, "step 's1' is none of this task"),
-            ({"audience": "cloud"}, "forbids it"),
-            ({"audience": "thaiyyal:store:safe"}, "may read no secret that is linked to the store safe"),
-            ({"audience": "thaiyyal:store:other"}, "may read no secret that is linked to the store other"),
-            ({"audience": "thaiyyal:other"}, "is not for steps"),
+            ({"by": "w2"}, transcribed("w2")),
+            ({"step": "s1"}, transcribed("s1")),
+            ({"audience": "cloud"}, transcribed()),
+            ({"audience": "thaiyyal:store:safe"}, transcribed("safe")),
+            ({"audience": "thaiyyal:store:other"}, transcribed("other")),
+            ({"audience": "thaiyyal:other"}, transcribed()),
         ]
         for asked, words in refused:
-            with pytest.raises(StepRefused, match=words):
+            with pytest.raises(StepRefused, check=words):
                 await leader.sign(**asked)
         assert [each.caller.subject for each in leader.told] == ["node:w2"] + ["node:w1"] * 5
 
@@ -101,7 +101,7 @@ async def test_of_a_request_only_the_public_key_counts_and_keys_go_to_voters_alo
         [name] = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         assert name.value == "spiffe://cluster/default/inline/s0"
         assert certificate.public_key() == x509.load_pem_x509_csr(request).public_key()
-        with pytest.raises(RequestInvalid, match="cannot be read"):
+        with pytest.raises(RequestInvalid, match="PEM"):
             await leader.sign(audience="thaiyyal:certificate", request="none")
         with pytest.raises(RequestInvalid, check=transcribed()):
             await leader.call(SIGN, b"\xc1")

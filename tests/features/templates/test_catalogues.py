@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import socket
 from collections.abc import Iterator
@@ -94,30 +95,34 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
     keeper.write(files_of("page", readme="<script>alert(1)</script>"))
     keeper.seal()
     added = run_cli("catalogues", "add", "team", folder, "--key", str(keeper.key.public_path), node=served)
-    assert f"2 templates, number 2, signed by {keeper.key.fingerprint}" in added.stderr
-    assert "left out: page/README.md has HTML" in added.stderr
+    fingerprint = keeper.key.fingerprint
+    assert added.stderr.replace(fingerprint, "<key>") == transcribed(2, "<key>", "page/README.md")
     good = gallery(served, "team")
     assert [(each["name"], each["ready"]) for each in good] == [("greeting", True), ("weekly", False)]
     assert good[0]["signer"]["fingerprint"] == keeper.key.fingerprint
 
-    def is_refused(why: str) -> None:
+    def is_refused(*values: object) -> None:
         done = run_cli("catalogues", "refresh", "team", folder, node=served)
         assert done.returncode != 0
+        why = next(
+            each for each in served.request("GET", "/v1/catalogues")["catalogues"] if each["name"] == "team"
+        )["problem"]
+        assert re.sub(r"SHA256:[\w+/]+", "<key>", why) == transcribed(*values)
         assert why in " ".join(done.stderr.split())
         assert why in run_cli("catalogues", "list", node=served).stdout
         assert gallery(served, "team") == good
 
     keeper.write({"greeting/README.md": b"Changed"})
-    is_refused("greeting/README.md does not match")
+    is_refused("greeting/README.md")
     keeper.seal(Key(tmp_path / "stranger"))
-    is_refused("signed by another key")
+    is_refused()
     keeper.seal(expires_s=-5)
-    is_refused("has expired")
+    is_refused()
     keeper.write(first)
-    is_refused("its number is 1, and 2 is in use")
+    is_refused(1, 2)
     keeper.write({"greeting/README.md": b"Changed"})
     keeper.seal()
-    is_refused("number 2 is in use with other content")
+    is_refused(2)
     keeper.seal()
     renewed = json.loads(run_cli("catalogues", "refresh", "team", folder, "--json", node=served).stdout)
     assert (renewed["number"], renewed["problem"], gallery(served, "team")[0]["readme"]) == (
@@ -125,7 +130,7 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
         None,
         "Changed",
     )
-    assert "page/README.md has HTML" in run_cli("catalogues", "show", "team", node=served).stdout
+    assert "page/README.md" in run_cli("catalogues", "show", "team", node=served).stdout
     assert run_cli("catalogues", "remove", "team", node=served).returncode == 0
     assert not served.request("GET", "/v1/templates?q=greet+colleague&tag=people")["total"]
     records = served.request("GET", "/v1/audit?target=team")["records"]

@@ -107,9 +107,8 @@ def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig:
     content = rig.keeper.files()[INDEX]
     foreign = stranger.sign(content, namespace=NAMESPACE)
     rig.keeper.write({SIGNATURE: foreign.encode()})
-    assert f"another key, {stranger.fingerprint}, than the one that was given, {own.fingerprint}" in rig.why(
-        "http"
-    )
+    why = rig.why("http").replace(stranger.fingerprint, "<stranger>").replace(own.fingerprint, "<own>")
+    assert why == transcribed("<stranger>", "<own>")
     rig.keeper.write({SIGNATURE: own.sign(content, namespace="thaiyyal-workflow").encode()})
     assert rig.why("http") == transcribed()
     rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-16")})
@@ -160,8 +159,8 @@ def test_git_is_read_at_a_tag_a_branch_or_a_commit(rig: Rig):
     found = [rig.fetch("git", ref=ref) for ref in ("v1", first, "main", "")]
     assert [(each.commit, each.edition.number) for each in found] == [(first, 1)] * 2 + [(second, 2)] * 2
     assert rig.why("git", ref="v2") == transcribed("v2")
-    assert "cannot be fetched" in rig.why("git", ref="1" * 40)
-    assert "answers 404" in rig.why("http", kind="git")
+    assert "1" * 40 in rig.why("git", ref="1" * 40)
+    assert rig.why("http", kind="git") == transcribed(404)
 
 
 def test_line_ends_that_git_has_converted_are_named_as_the_cause_and_sealing_prevents_that(rig: Rig):
@@ -225,7 +224,7 @@ def test_a_file_has_up_to_a_mebibyte_and_wheels_are_counted_apart(rig: Rig, monk
     monkeypatch.setattr(index, "wheels_bytes_max", 2 * 1024 * 1024)
     assert "wheels_bytes_max" in rig.why("folder", key="", files=files)
     rig.keeper.write({"weekly/README.md": bytes(1024**2 + 1)})
-    assert "weekly/README.md was not fetched: response too large" in rig.why("http")
+    assert rig.why("http") == transcribed("weekly/README.md")
 
 
 def test_a_small_pack_that_stands_for_much_is_refused_unopened(rig: Rig, monkeypatch: pytest.MonkeyPatch):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,7 +20,7 @@ from tests.features.templates.test_checking import TOKEN, write
 from tests.features.templates.test_using import Here
 from tests.features.templates.to_be_used import chain, setting
 from tests.ssh_keys import Key
-from tests.transcripts import transcribed
+from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
 from workflow.templates.publishing.draft import Draft, next_version
@@ -112,10 +113,10 @@ def test_what_has_run_is_published_signed_added_and_used_by_another_tenant(
     flows = tmp_path / "flows"
     publish = f"templates publish stock --to {flows} --sign {desk.key.path}"
     first = f"{publish} --licence MIT --rename get_url=shop --execution {whole.id}"
-    assert "no sample takes the branch get:error" in desk.says(f"{first} --yes", 1)
+    assert desk.says(f"{first} --yes", 1) == transcribed("get:error")
     shown = desk.says(f"{first} --execution gap={gap.id}", 1)
     assert 'results.go = "bo"' in shown
-    assert "give --yes" in shown
+    assert "--yes" in shown
     assert not flows.exists()
 
     desk.says(f"{first} --execution gap={gap.id} --yes")
@@ -160,18 +161,19 @@ def test_what_has_run_is_published_signed_added_and_used_by_another_tenant(
 @pytest.mark.parametrize(
     ("value", "what"),
     [
-        (TOKEN, "looks like a secret"),
-        (f"say {PLAIN}!", "the value of the secret PHRASE"),
-        (base64.b64encode(f"ann:{PLAIN}".encode()).decode(), "the value of the secret PHRASE"),
-        ("ask 10.4.0.7 first", "a private address"),
-        ("ask ann@acme-works.de first", "a person's mail address"),
+        (TOKEN, transcribed()),
+        (f"say {PLAIN}!", transcribed("PHRASE")),
+        (base64.b64encode(f"ann:{PLAIN}".encode()).decode(), transcribed("PHRASE")),
+        ("ask 10.4.0.7 first", transcribed()),
+        ("ask ann@acme-works.de first", transcribed()),
     ],
 )
 def test_a_secret_an_inner_address_or_a_mail_address_is_refused_with_its_place(
-    desk: Desk, tmp_path: Path, value: str, what: str
+    desk: Desk, tmp_path: Path, value: str, what: Transcribed
 ) -> None:
     said = desk.says(saved(tmp_path, chain(setting("note", text=value))) + " --vault", 1)
-    assert f"flows/flow/workflow.json:9: note.values.text: {what}" in said
+    assert "flows/flow/workflow.json:9: note.values.text: " in said
+    assert said == what
     assert value not in said
     assert not (tmp_path / "flows").exists()
 
@@ -223,7 +225,7 @@ def test_marked_values_stay_out_even_for_who_may_see_them(desk: Desk, tmp_path: 
         f"templates publish pay --to {tmp_path} --licence MIT --execution {marked} --execution old={unmarked}"
     )
     said = desk.says(f"{publish} --yes", 1)
-    assert "--set completed:inputs.iban=VALUE   for [payment]" in said
+    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", said)
     assert "--set old:inputs.iban=VALUE" in said
     said += desk.says(f"{publish} --yes --set inputs.iban=XX-1")
     assert "7788" not in said + repr(contents(tmp_path).values())
@@ -236,7 +238,7 @@ def test_the_marks_of_a_file_count_for_an_execution_that_had_none(desk: Desk, tm
     said = desk.says(
         f"templates publish {tmp_path}/pay.json --to {tmp_path}/flows --licence MIT --execution {id} --yes", 1
     )
-    assert "--set completed:inputs.iban=VALUE   for [payment]" in said
+    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", said)
     assert "7788" not in said
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -49,6 +51,9 @@ CALLER = {
 }
 
 
+CONFIRMATION = "[y/N]"
+
+
 class Here:
     """A node, and the folder of its catalogue `team`."""
 
@@ -73,21 +78,22 @@ class Here:
         self.client.register_workflow(workflow, workflow_id=id)
 
     def talks(self, command: str, *turns: tuple[str, str]) -> str:
-        """At a terminal: each answer is typed when its question stands there."""
+        """Run the command in a terminal. Each turn is a value that the next prompt contains, and the answer."""
         screen, seen = Screen(200), 0
         env = {**os.environ, "THAIYYAL_NODE": self.process.address}
         process = forks.start(
             [*forks.AS_SCRIPT, *shlex.split(command)], cwd=None, env=env, streams=[screen.theirs] * 3
         )
+
+        def prompt_with(value: str) -> str:
+            line = screen.text()[seen:].rpartition("\n")[2]
+            return line if value in line and line.endswith(":") else ""
+
         try:
-            for question, answer in turns:
-                wait_for_process(
-                    process,
-                    lambda text=question, start=seen: text in screen.text()[start:],
-                    log=screen.text,
-                    what=question,
-                )
-                seen = screen.text().index(question, seen) + len(question)
+            for value, answer in turns:
+                prompt = wait_for_process(process, partial(prompt_with, value), log=screen.text, what=value)
+                assert prompt == transcribed()
+                seen = len(screen.text())
                 screen.type(f"{answer}\n")
             assert process.wait(90) == 0, screen.text()
         finally:
@@ -115,7 +121,7 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
 
 def test_search_try_and_use_lead_to_a_workflow_that_has_run(here: Here) -> None:
     assert here.says("templates search shopping basket --ready").startswith("order\t")
-    assert "sample small: passed" in here.says("templates try order")
+    assert here.says("templates try order") == transcribed("small")
     assert here.says("templates use order --id prices") == transcribed("--id prices")
     sample = next(iter(here.client.templates.get("order")["samples"].values()))
     result = here.client.run(workflow_id="prices", inputs=sample.get("inputs"))
@@ -148,23 +154,23 @@ def test_the_wizard_adds_the_package_makes_the_connection_and_asks_until_answers
 ) -> None:
     screen = here.talks(
         "templates use lookup",
-        ("Add it?", "y"),
+        (CONFIRMATION, "y"),
         ("database [stock]:", "mine"),
         ("times [1]:", "many"),
         ("times [1]:", "3"),
         ("  to:", ""),
         ("  to:", "bob"),
-        ("Make the connection mine (sqlite)?", ""),
+        ("sqlite", ""),
         ("  path", str(tmp_path / "stock.db")),
         ("  mode", "create"),
         *((f"  {name}", "") for name in ("timeout_s", "keys_table", "keys_days")),
-        ("Allow mine to reach", "y"),
+        ("mine", "y"),
     )
     assert "'many' is not of type 'integer'" in screen
-    assert "sample one: passed" in screen
+    assert [line for line in screen.splitlines() if re.search(r"\bone:", line)] == [transcribed()]
     assert here.gives("lookup") == {"n": 7, "times": 3, "to": "bob"}
     again = here.talks(
-        "templates use lookup -p to=eve -p times=2", ("Another id:", "second"), ("database [mine]:", "1")
+        "templates use lookup -p to=eve -p times=2", ("lookup", "second"), ("database [mine]:", "1")
     )
     assert "1) mine" in again
     assert here.gives("second") == {"n": 7, "times": 2, "to": "eve"}
@@ -184,26 +190,21 @@ def test_an_update_keeps_own_changes_shows_conflicts_and_is_undone(here: Here) -
     values_of(files["workflow.json"], "line")["unit"] = "{{ input.unit }}"
     files["template.json"]["version"] = "2.0.0"
     here.publish("moving", files)
-    assert "there is 2.0.0" in here.says("workflows show moving")
+    assert "2.0.0" in here.says("workflows show moving")
 
     told = here.says("templates update moving --yes", 1)
-    assert "conflict words.data.values.unit" in told
-    assert (
-        told.index("+ step line, data.values.unit")
-        < told.index("you have changed")
-        < told.index("values.mine")
-    )
-    with pytest.raises(ApiError, match="both changed"):
+    assert told == transcribed("words.data.values.unit", "data.values.unit", "values.mine")
+    with pytest.raises(ApiError, check=transcribed()):
         here.client.templates.update("moving")
-    with pytest.raises(ApiError, match="somebody has changed it"):
+    with pytest.raises(ApiError, check=transcribed()):
         here.client.templates.update("moving", choices={"*": "mine"}, if_version=1)
 
-    screen = here.talks("templates update moving", ("Which stays", "template"), ("Update moving?", "y"))
+    screen = here.talks("templates update moving", ("mine, template", "template"), ("moving", "y"))
     assert here.gives("moving") == {"text": "Hello world!", "times": 2, "unit": "g"}
     assert values_of(here.client.get_workflow("moving").payload, "words")["mine"] is True
     assert here.client.templates.update("moving")["is_current"]
 
-    here.says(screen.partition("undo it: thaiyyal-node ")[2].splitlines()[0])
+    here.says(screen.rpartition("thaiyyal-node ")[2].splitlines()[0])
     assert here.gives("moving") == {"text": "Hello world!", "times": 2}
     assert here.client.templates.origin("moving")["state"] == "newer"
 
@@ -232,13 +233,15 @@ def test_an_update_warns_of_a_held_version_and_quotes_what_is_to_be_typed(here: 
     values_of(files["workflow.json"], "words")[odd] = 1
     files["template.json"]["parameters"]["odd"] = {"at": f"words.values.{odd}"}
     here.publish("odd", files)
-    assert f"{odd}=…" in shlex.split(here.says("templates use odd --no-try").partition("run it:")[2])
+    assert f"{odd}=…" in shlex.split(
+        here.says("templates use odd --no-try").partition("thaiyyal-node run")[2]
+    )
     here.change("odd", "words", **{odd: 2})
     held = here.client.get_workflow("odd").payload
     values_of(held, "words")["mine"] = True
     here.process.request("POST", "/v1/workflows", {"id": "odd", "workflow": held, "hold": True})
     told = here.says("templates update odd -p odd=3 --yes", 1)
-    assert "version 3 is not live" in told
+    assert told == transcribed(3)
     assert shlex.split(told.partition("--mine")[2])[0] == f"words.data.values.{odd}"
 
 
@@ -249,13 +252,13 @@ def test_the_wizard_shows_secrets_and_the_whole_schedule_and_outlives_a_refusal(
     here.publish("telling", {"workflow.json": workflow, "template.json": about})
     screen = here.talks(  # the node has no master key
         "templates use telling",
-        ("The secret KEY", "hunter2"),
-        ("all the same?", "y"),
-        ("started by that?", ""),
+        ("KEY", "hunter2"),
+        (CONFIRMATION, "y"),
+        (CONFIRMATION, ""),
     )
-    assert "telling reads the secret KEY" in screen
+    assert re.search(r"telling\b.*\bKEY\b", screen)
     assert "hunter2" not in screen
-    assert "payout" in screen.partition("started by that?")[0]
+    assert "payout" in screen.rpartition(CONFIRMATION)[0]
     with pytest.raises(ApiError, match="not_found"):
         here.client.schedules.get("telling")
 
@@ -340,7 +343,8 @@ def test_a_package_of_others_comes_from_the_catalogue_by_its_lock(tmp_path: Path
     with embedded_node(tmp_path / "data") as process, process.client() as client:
         here = Here(process, client, wheels.parent)
         here.says(f"catalogues add team {here.folder}")
-        assert "nothing was added" in here.says("templates use seven --add-packages", 1)
+        refusal = here.says("templates use seven --add-packages", 1)
+        assert re.sub(r"\S+/pylock", "pylock", refusal) == transcribed("pylock.toml")
         (wheels / "pylock.toml").write_text(lock.format(wheel.name, sha256_of(wheel)))
         here.says(f"catalogues refresh team {here.folder}")
         here.says("templates add-packages seven")

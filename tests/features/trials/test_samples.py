@@ -281,7 +281,7 @@ def test_another_end_than_the_expected_one_does_not_pass(
         ({"results": {"read": {"$error": "x"}}}, transcribed("results.read.$error")),
         ({"results": {"read": {"$attempts": []}}}, transcribed("results.read", "$attempts")),
         ({"results": {"read": {"$bytes": "?"}}}, transcribed("results.read")),
-        ({"results": {"each": 1}}, transcribed("results.each", "a for_each")),
+        ({"results": {"each": 1}}, transcribed("results.each", "for_each")),
         ({"results": {"boss": {"ok": True}}}, transcribed("results.boss.approved")),
         (
             {"results": {"boss": {"approved": True, "$reminders": 101}}},

@@ -110,4 +110,4 @@ def test_the_guide_works_as_it_stands(bench: Bench, tmp_path: Path) -> None:
     [shown] = re.findall(r"```text\n(.*?)```", guide, re.DOTALL)
     assert shown in re.sub(r" +\n", "\n", ran.stdout)
     wrong = shell("thaiyyal-node run refunds.json --samples samples/two.json --input limit=500 --local")
-    assert (wrong.returncode, "not passed" in wrong.stdout) == (1, True)
+    assert (wrong.returncode, wrong.stdout.splitlines()[-1]) == (1, transcribed())

@@ -161,24 +161,24 @@ async def test_whoever_agrees_sees_the_steps_that_would_change(node: Deciding) -
       action in [Action::"workflows:write", Action::"executions:operate"], resource == Workflow::"order");"""
     await do(node, "PUT", "/v1/access/rules", {"text": rule})
     calls = [
-        ("POST", "/v1/workflows", {"id": "order", "workflow": giving(4), "hold": True}, "registers", 1, 4),
-        ("POST", f"{ORDER}/release", {"version": 2, "steps": [5, 100]}, "releases", 1, 2),
-        ("POST", f"{ORDER}/release/go-on", {}, "goes on with the release of", 1, 2),
-        ("POST", f"{ORDER}/rollback", {}, "rolls back", 2, 1),
-        ("POST", f"{ORDER}/rollback", {"label": "staging"}, "rolls back", 3, 2),
-        ("PUT", f"{ORDER}/labels/new", {"version": "staging"}, "moves a label of", 1, 3),
-        ("DELETE", f"{ORDER}/labels/staging", None, "deletes a label of", 3, 0),
+        ("POST", "/v1/workflows", {"id": "order", "workflow": giving(4), "hold": True}, 1, 4),
+        ("POST", f"{ORDER}/release", {"version": 2, "steps": [5, 100]}, 1, 2),
+        ("POST", f"{ORDER}/release/go-on", {}, 1, 2),
+        ("POST", f"{ORDER}/rollback", {}, 2, 1),
+        ("POST", f"{ORDER}/rollback", {"label": "staging"}, 3, 2),
+        ("PUT", f"{ORDER}/labels/new", {"version": "staging"}, 1, 3),
+        ("DELETE", f"{ORDER}/labels/staging", None, 3, 0),
     ]
     async with node.client("fay", "finance") as fay:
-        for number, (method, path, body, verb, old, new) in enumerate(calls, 1):
+        for number, (method, path, body, old, new) in enumerate(calls, 1):
             await do(node, method, path, body, status=202)
             decision = await fay.decisions.get(f"rq-{number}")
             values = [line[0] + line[-1] for line in difference(decision) if '"value"' in line]
             assert (said(decision), values) == (
-                f"ada {verb} order",
+                transcribed("ada", "order"),
                 [f"-{old}", f"+{new}"][: 2 if new else 1],
             )
-            if verb == "releases":
+            if path.endswith("/release"):
                 assert (await fay.decisions.agree(decision.id)).status == "done"
         assert change_text(decision) == transcribed("staging", "3")
 

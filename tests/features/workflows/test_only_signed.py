@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -95,26 +96,31 @@ async def test_each_fault_of_a_signature_is_refused_in_its_own_words(node: Decid
         (
             {**good, "file": signed(2)["file"]},
             "signature_mismatch",
-            "not what ann has signed: it was changed",
+            transcribed("ann"),
         ),
         (
             signed(1, keys.stranger),
             "signer_unknown",
-            f"{keys.stranger.fingerprint}, is nobody's in tenant default",
+            transcribed("<stranger>", "default"),
         ),
-        (signed(1, keys.ann, keys.stranger), "signer_unknown", "signatures[1]"),
-        (signed(1, keys.ann, namespace="git"), "signature_namespace", "for the namespace 'git'"),
-        ({**good, "signatures": [good["signatures"][0][:150]]}, "signature_unusable", "cut off"),
-        ({**good, "signatures": [good["signatures"][0] * 17]}, "signature_unusable", "signatures_max=16"),
-        ({**good, "id": "payout"}, "invalid_value", "the workflow refund, not payout"),
-        ({**good, "workflow": workflow(2)}, "invalid_value", "is not what `file` says"),
-        ({**good, "signers": ["ann", "bob"]}, "invalid_value", "are those of ann"),
-        ({"workflow": workflow(), "signers": ["ann"]}, "invalid_value", "which prove them"),
-        ({"workflow": workflow(), "signatures": good["signatures"]}, "missing_field", "very bytes"),
-        (signed(1), "missing_field", "go with `file`"),
+        (signed(1, keys.ann, keys.stranger), "signer_unknown", transcribed("signatures[1]")),
+        (signed(1, keys.ann, namespace="git"), "signature_namespace", transcribed("git")),
+        ({**good, "signatures": [good["signatures"][0][:150]]}, "signature_unusable", transcribed()),
+        (
+            {**good, "signatures": [good["signatures"][0] * 17]},
+            "signature_unusable",
+            transcribed("signatures_max=16"),
+        ),
+        ({**good, "id": "payout"}, "invalid_value", transcribed("refund", "payout")),
+        ({**good, "workflow": workflow(2)}, "invalid_value", transcribed("file")),
+        ({**good, "signers": ["ann", "bob"]}, "invalid_value", transcribed("ann")),
+        ({"workflow": workflow(), "signers": ["ann"]}, "invalid_value", transcribed()),
+        ({"workflow": workflow(), "signatures": good["signatures"]}, "missing_field", transcribed()),
+        (signed(1), "missing_field", transcribed("file")),
     ):
         _, problem = await ask(node, ART, "POST", "/v1/workflows", body)
-        assert (problem.get("code"), words in problem["detail"]) == (code, True), problem
+        detail = problem["detail"].replace(keys.stranger.fingerprint, "<stranger>")
+        assert (problem.get("code"), detail) == (code, words), problem
     assert (await done(node, ART, "GET", "/v1/workflows"))["workflows"] == []
 
 
@@ -151,7 +157,7 @@ async def test_no_other_way_leads_past_the_rule(node: Deciding, keys: Keys, reso
     ):
         for who in (ART, ROOT):
             said = json.dumps(await done(node, who, "POST", path, body, 403))
-            assert "rule signed forbids it without a signature (it names ann)" in said, path
+            assert re.search(r"\bsigned\b.*\bann\b", said), path
             assert "ssh-keygen -Y sign -n thaiyyal-workflow" in said
     batch = await done(node, ART, "POST", "/v1/executions:batch", {"executions": [{"workflow": workflow(2)}]})
     assert batch["executions"][0]["problem"]["code"] == "unsigned"
@@ -265,7 +271,7 @@ async def test_a_call_that_waited_is_judged_by_the_keys_and_rules_of_now(node: D
     await rules(node, FOUR_EYES + SIGNED)
     await done(node, ROOT, "DELETE", "/v1/access/keys/ann")
     assert (await agree(node, unsigned))["outcome"] == transcribed()
-    assert "is nobody's" in (await agree(node, by_ann))["outcome"]
+    assert re.sub(r"SHA256:[\w+/]+", "<key>", (await agree(node, by_ann))["outcome"]) == transcribed()
     await done(node, FAY, "GET", "/v1/workflows/refund", status=404)
 
 

@@ -119,14 +119,17 @@ def test_what_is_not_one_key_alone_is_refused_with_the_cause(keys: dict[str, Key
     public = keys["ed25519"].public
     ssh_keygen("-q", "-s", keys["p256"].path, "-I", "ann", keys["ed25519"].public_path)
     for text, cause in (
-        (public + keys["rsa"].public, "there are 2 keys"),
-        (f'ann valid-before="20200101" {public}', "stands before the key"),
-        (public[:40], "cut off"),
-        (public.replace("ssh-ed25519", "ssh-rsa"), "another type"),
-        (keys["ed25519"].path.with_name("ed25519-cert.pub").read_text(), "a certificate"),
-        (ssh_keygen("-e", "-m", "PKCS8", "-f", keys["rsa"].public_path).decode(), "ssh-keygen -i -m PKCS8"),
+        (public + keys["rsa"].public, transcribed(2)),
+        (f'ann valid-before="20200101" {public}', transcribed()),
+        (public[:40], transcribed()),
+        (public.replace("ssh-ed25519", "ssh-rsa"), transcribed()),
+        (keys["ed25519"].path.with_name("ed25519-cert.pub").read_text(), transcribed()),
+        (
+            ssh_keygen("-e", "-m", "PKCS8", "-f", keys["rsa"].public_path).decode(),
+            transcribed("ssh-keygen -i -m PKCS8"),
+        ),
     ):
-        with pytest.raises(Unusable, match=cause):
+        with pytest.raises(Unusable, check=cause):
             read_key(text)
 
 

@@ -17,6 +17,7 @@ from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, slice_of
 from tests.features.schedules.triggers.rig import ACME, world
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
+from tests.waiting import until
 from workflow import codec
 
 
@@ -50,8 +51,7 @@ async def test_equal_contents_are_recognised_as_often_as_they_were_in_flight(tmp
     async with world(tmp_path) as w:
         await w.put("queue", {"prefetch": 3})
         w.servers.publish(*["ping"] * 10)
-        while not w.executions():
-            await asyncio.sleep(0.0005)
+        await until(w.executions, every_s=0.0005)
         w.restart("v1")
         w.servers.kill()
         assert await w.started(5.0) == ["ping"] * 10
@@ -215,21 +215,21 @@ async def test_it_keeps_its_version_until_it_is_put_again(tmp_path):
 async def test_a_wrong_when_is_refused_at_its_place(tmp_path):
     async with world(tmp_path) as w:
         for when, said in [
-            ({"acme.topik": {}}, "when.acme.topik: there is no such trigger; did you mean 'acme.topic'"),
-            ({"kafka.messages": {}}, "packages add"),
-            ({"acme.topic": {"poll_s": "often"}}, "when.acme.topic.poll_s"),
-            ({"acme.topic": {"topic": "x" * 20_000}}, "more than 16384 bytes"),
-            ({"acme.topic": []}, "must be an object"),
-            ({"acme.topic": {}, "topic": "x"}, "its own fields go into"),
-            ({"acme.topic": {}, "cron": "* * * * *"}, "not cron and acme.topic"),
-            ({"acme.topic": {}, "batch": 1001}, "when.batch"),
-            ({"acme.topic": {}, "batch": 10, "prefetch": 9}, "when.prefetch"),
-            ({"acme.topic": {}, "batch": 10, "batch_within": "soon"}, "when.batch_within"),
-            ({"acme.topic": {}, "node_labels": {"a": 1}}, "when.node_labels"),
-            ({"acme.topic": {}, "equal_messages": "yes"}, "when.equal_messages"),
-            ({"acme.topic": {}, "version": "3"}, "in 1.0, not in 3"),
+            ({"acme.topik": {}}, transcribed("when.acme.topik", "acme.topic")),
+            ({"kafka.messages": {}}, transcribed("packages add")),
+            ({"acme.topic": {"poll_s": "often"}}, transcribed("when.acme.topic.poll_s")),
+            ({"acme.topic": {"topic": "x" * 20_000}}, transcribed(16384)),
+            ({"acme.topic": []}, transcribed()),
+            ({"acme.topic": {}, "topic": "x"}, transcribed()),
+            ({"acme.topic": {}, "cron": "* * * * *"}, transcribed("cron", "acme.topic")),
+            ({"acme.topic": {}, "batch": 1001}, transcribed("when.batch")),
+            ({"acme.topic": {}, "batch": 10, "prefetch": 9}, transcribed("when.prefetch")),
+            ({"acme.topic": {}, "batch": 10, "batch_within": "soon"}, transcribed("when.batch_within")),
+            ({"acme.topic": {}, "node_labels": {"a": 1}}, transcribed("when.node_labels")),
+            ({"acme.topic": {}, "equal_messages": "yes"}, transcribed("when.equal_messages")),
+            ({"acme.topic": {}, "version": "3"}, transcribed("1.0", 3)),
         ]:
-            with pytest.raises(RequestInvalid, match=said):
+            with pytest.raises(RequestInvalid, check=said):
                 await w.schedules.put(when=when)
 
 
@@ -243,7 +243,7 @@ async def test_partitions_are_shared_by_the_nodes_that_fit_and_stay_when_the_lea
 
         w.servers.topic, w.lacking = {name: [] for name in "012"}, {"v1", "v2", "v3"}
         await w.put("topic")
-        assert (await w.trigger()).why.startswith("v1 lacks acme==1.0: no build for it")
+        assert (await w.trigger()).why == transcribed("v1", "acme==1.0", "no build for it")
         w.lacking = {"v1", "v2"}
         assert await nodes() == ["v3"] * 3
         w.lacking = set()
@@ -316,8 +316,7 @@ async def test_runs_that_wait_outlast_their_schedule_since_their_messages_are_ac
     async with world(tmp_path) as w:
         await w.put("queue")
         w.servers.publish(*map(str, range(50)))
-        while not w.executions():
-            await asyncio.sleep(0.001)
+        await until(w.executions, every_s=0.001)
         await w.schedules.delete()
         assert w.cluster.coordinator.state.executions
         await asyncio.sleep(10.0)

@@ -77,11 +77,11 @@ def test_an_expression_is_read_as_it_is_pasted(pasted: str) -> None:
 @pytest.mark.parametrize(
     ("cron", "text"),
     [
-        ("0 25 * * *", transcribed('the hour is 0 to 23, not "25"')),
+        ("0 25 * * *", transcribed(0, 23, 25)),
         ("0 24 * * *", transcribed()),
         ("0 0 31 feb *", transcribed("feb", "31")),
         ("0 0 30 2 *", transcribed("2", "30")),
-        ("0 0 * MON *", transcribed('the month is 1 to 12, or JAN to DEC, not "MON"')),
+        ("0 0 * MON *", transcribed(1, 12, "JAN", "DEC", "MON")),
         ("0 0 15W * *", transcribed("15W")),
         ("0 0 * * L", transcribed()),
         ("*/90 * * * *", transcribed('{"every": "90m"}')),
@@ -109,25 +109,24 @@ def test_what_is_wrong_is_said(cron: object, text: Transcribed) -> None:
 @pytest.mark.parametrize(
     ("foreign", "write"),
     [
-        ("0 0 2 * * ?", 'write "0 2 * * *"'),
-        ("0 0/15 9-17 ? * MON-FRI", 'write "0/15 9-17 * * MON-FRI"'),
-        ("0 0 2 * * 1-5", 'write "0 2 * * MON-FRI"'),  # Azure and node-cron, as without a question mark
-        ("0 0 2 ? * 2-6 *", 'write "0 2 * * MON-FRI"'),  # Quartz, as with a year
-        ("cron(0 2 ? * 2-6 *)", 'write "0 2 * * MON-FRI"'),  # AWS
-        ("0 2 ? * 2-6 *", 'write "0 2 * * MON-FRI"'),
-        ("0 0 2 ? * L *", 'write "0 2 * * SAT"'),
-        ("0 0 2 ? * 6L *", 'write "0 2 * * FRIL"'),
-        ("0 0 2 ? * 2#1 *", 'write "0 2 * * MON#1"'),
-        ("0 0 2 ? * 2/2 *", 'write "0 2 * * MON-SAT/2"'),
+        ("0 0 2 * * ?", '"0 2 * * *"'),
+        ("0 0/15 9-17 ? * MON-FRI", '"0/15 9-17 * * MON-FRI"'),
+        ("0 0 2 * * 1-5", '"0 2 * * MON-FRI"'),  # Azure and node-cron, as without a question mark
+        ("0 0 2 ? * 2-6 *", '"0 2 * * MON-FRI"'),  # Quartz, as with a year
+        ("cron(0 2 ? * 2-6 *)", '"0 2 * * MON-FRI"'),  # AWS
+        ("0 2 ? * 2-6 *", '"0 2 * * MON-FRI"'),
+        ("0 0 2 ? * L *", '"0 2 * * SAT"'),
+        ("0 0 2 ? * 6L *", '"0 2 * * FRIL"'),
+        ("0 0 2 ? * 2#1 *", '"0 2 * * MON#1"'),
+        ("0 0 2 ? * 2/2 *", '"0 2 * * MON-SAT/2"'),
         (
             "0 0 2 ? * 2-6",
-            'write "0 2 * * MON-FRI" if it is from Quartz, where Sunday is 1, '
-            'or "0 2 * * TUE-SAT" if it is from Spring, where Monday is 1',
+            '"0 2 * * MON-FRI" "0 2 * * TUE-SAT"',
         ),
     ],
 )
 def test_expressions_of_other_tools_are_translated(foreign: str, write: str) -> None:
-    assert refusal(foreign) == transcribed(write)
+    assert refusal(foreign) == transcribed(*write.split('"')[1::2])
     due(write.split('"')[1])
 
 
