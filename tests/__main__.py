@@ -93,12 +93,11 @@ def run_for_ci(
     """Run the suites of every CI run, and then as many shards as the time allows."""
     deadline = time.monotonic() + seconds
     results = [runner.run(suite) for suite in always]
-    slowdown = max(budget.slowdown(rounds=100), 1)
     chosen = rotation.choose(
         shards,
         changed=rotation.changed_files(ROOT),
         commit_count=rotation.commit_count(ROOT),
-        seconds_left=lambda: (deadline - time.monotonic()) / slowdown,
+        seconds_left=lambda: deadline - time.monotonic(),
     )
     results += (runner.run(shard, deadline=deadline) for shard in chosen)
     ran = {result.name for result in results if not result.is_cut_short}
