@@ -20,6 +20,7 @@ from node.api.jwt_tokens import (
     FETCH_PAUSE_S,
     KEYS_KEEP_S,
     KEYS_OLD_S,
+    LEEWAY_S,
     JwtTokens,
     fetch_document,
     group_chars_max,
@@ -147,6 +148,14 @@ async def test_a_token_that_proves_nothing_lets_nobody_in(issuer: Issuer, what: 
     for _ in range(2):
         with pytest.raises(Unauthenticated):
             await issuer.tokens(BAD[what])
+
+
+async def test_a_cached_token_is_refused_after_it_expires(issuer: Issuer) -> None:
+    cached = token(exp=time.time() + 600)
+    assert (await issuer.tokens(cached)).subject == "jwt:anna"
+    issuer.ahead_s = 600 + LEEWAY_S + 1
+    with pytest.raises(Unauthenticated):
+        await issuer.tokens(cached)
 
 
 async def test_who_is_known_and_has_no_role_is_told_so(issuer: Issuer) -> None:
