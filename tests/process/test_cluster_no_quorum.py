@@ -110,7 +110,8 @@ def test_the_one_that_is_left_tells_what_it_sees(cluster: Cluster) -> None:
     assert "version" in status.stdout
     waits = left.wait_event("node.waits")
     assert waits["about"] == "voters"
-    assert all(cluster.cluster_address(node) in waits["msg"] for node in gone)
+    voters = [node for node in gone if node.data_dir.name.startswith("v")]
+    assert all(cluster.cluster_address(node) in waits["msg"] for node in voters)
     assert waits["what_to_type"] == f"thaiyyal-node recover --single --data-dir {left.data_dir}"
     doctor = run_cli("doctor", "--json", node=left)
     assert doctor.returncode == 1

@@ -120,6 +120,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
     reader = world.ask(eu, "POST /v1/access/tokens", {"name": "r", "role": "viewer"}).body["text"]
     rules = 'forbid (principal, action, resource == Workflow::"hidden") when { context.login_age < 0 };'
     assert world.ask(eu, "PUT /v1/access/rules", {"text": rules}).status == 200
+    assert world.ask(eu, "PUT /v1/kv/k", {"value": 0}).status < 300
     big = {"text": "x" * 100_000}
     with world.client(eu) as client:
         ended, waiting = client.run(ECHO, inputs=big), client.start(WAITS)
