@@ -106,7 +106,7 @@ def test_the_one_that_is_left_tells_what_it_sees(cluster: Cluster) -> None:
     eventually(lambda: others() == {"down"}, timeout_s=30, what="gossip has noticed", every_s=0.3)
     status = run_cli("status", node=left)
     assert status.returncode == 0
-    assert re.search(rf"{cluster.ids[name]}\b.*\b1\b.*\b3\b.*\b2\b", status.stdout)
+    assert re.search(rf"\d+ s\b.*{cluster.ids[name]}\b.*\b1\b.*\b3\b.*\b2\b", status.stdout)
     assert "version" in status.stdout
     waits = left.wait_event("node.waits")
     assert waits["about"] == "voters"

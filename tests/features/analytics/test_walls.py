@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from pathlib import Path
 
 import duckdb
@@ -106,8 +107,10 @@ def rows_of(tables, sql, **more):
 def test_the_check_of_the_statement_refuses_each_of_the_list(place):
     with tables_of_acme(place) as tables:
         for sql in READS + OTHERS:
-            with pytest.raises(RequestInvalid, check=transcribed()):
+            with pytest.raises(RequestInvalid) as refused:
                 rows_of(tables, sql.format(**place[2]))
+            # The message shortens a long path, so its end depends on the temporary folder.
+            assert re.sub(r"'/[^']*'", "'<path>'", str(refused.value)) == transcribed()
         assert rows_of(tables, "SELECT id FROM executions ORDER BY 1") == [["hidden"], ["own"]]
 
 

@@ -140,6 +140,8 @@ def test_a_drill_is_asked_about_first_and_ended_from_another_region(cluster: Clu
     begun = run_cli("regions", "drill", "ap", "--for", "10m", "--yes", "--detach", node=node)
     assert "regions drill ap --end" in begun.stderr
     until(node, lambda found: found.regions[-1].status == "silent")
+    # The leader records the pause and then the repeated tasks. Each adds a clause to the report.
+    until(node, lambda found: found.drill.pause_s is not None and ";" in found.drill.detail)
     ended = run_cli("regions", "drill", "ap", "--end", node=node)
     assert ended.returncode == 0
     assert mask_user(ended.stdout) == transcribed("ap")
@@ -157,7 +159,7 @@ def test_the_command_outlasts_the_silence_of_its_node_and_ctrl_c_says_what_goes_
     assert first.returncode == 130
     refusal = run_cli("regions", "drill", region, "--end", node=node).stderr
     assert re.sub(rf"\b{region}\b", "<region>", refusal) == transcribed()
-    assert re.search(rf"\b{region}\b", node.request("GET", "/v1/cluster")["next"])
+    assert re.search(rf"\bdrill\b[^.]*\b{region}\b", node.request("GET", "/v1/cluster")["next"])
     report = json.loads(run_cli("regions", "drill", region, "--follow", "--json", node=node).stdout)
     assert (report["outcome"], report["not_as_before"]) == ("completed", [])
     assert report["pause_s"] > 0

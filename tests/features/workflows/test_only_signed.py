@@ -157,7 +157,7 @@ async def test_no_other_way_leads_past_the_rule(node: Deciding, keys: Keys, reso
     ):
         for who in (ART, ROOT):
             said = json.dumps(await done(node, who, "POST", path, body, 403))
-            assert re.search(r"\bsigned\b.*\bann\b", said), path
+            assert re.search(r'\bsigned\b[^"]*\bsignature\b[^"]*\bann\b', said), path
             assert "ssh-keygen -Y sign -n thaiyyal-workflow" in said
     batch = await done(node, ART, "POST", "/v1/executions:batch", {"executions": [{"workflow": workflow(2)}]})
     assert batch["executions"][0]["problem"]["code"] == "unsigned"
