@@ -15,7 +15,7 @@ TEST_STAMP := $(VENV)/.ready-to-test
 help:
 	@sed -n '2,3p' Makefile | cut -c3-
 	@echo "  make check   ruff, mypy --strict, import rules        make format  rewrite in the house style"
-	@echo "  make unit    unit and conformance tests only          make soak    the slow tests; SHARD=kafka runs one shard"
+	@echo "  make unit    unit and scenario tests only             make soak    the slow tests; SHARD=kafka runs one shard"
 	@echo "  make dist    single file, wheel, source archive, .pyz and bills of materials, in dist/"
 	@echo "  make docs    the documentation site, in build/site    make packages  the step packages, in dist/packages"
 	@echo "  make bench   W1-W5 on one node, table and JSON        make clean   remove what these commands made"
@@ -31,10 +31,10 @@ $(RUN_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
 	@$(PIP_INSTALL) -e .
 	@touch $@
 
-# uv is much faster than pip. It does not read pip's configuration, so pip is used if that names a package index.
+# uv is much faster than pip. It does not read pip's configuration, so pip is used if that names an index or a proxy.
 $(TEST_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
 	@echo "Installing the test dependencies (once)"
-	@! $(BIN)/pip config list | grep -q index && $(PIP_INSTALL) uv && \
+	@! $(BIN)/pip config list | grep -qE 'index|proxy|trusted-host' && $(PIP_INSTALL) uv && \
 		$(BIN)/uv pip install -q --python $(BIN)/python -c requirements.lock -e '.[test]' || $(PIP_INSTALL) -e '.[test]'
 	@touch $@ $(RUN_STAMP)
 
@@ -48,7 +48,7 @@ check: $(TEST_STAMP)
 	@$(BIN)/python -m tests static
 
 unit: $(TEST_STAMP)
-	@$(BIN)/python -m tests unit
+	@$(BIN)/python -m tests unit scenarios
 
 format: $(TEST_STAMP)
 	@$(BIN)/ruff check -q --fix . ; $(BIN)/ruff format .

@@ -17,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import Final
 
 from tests.runner import budget, rotation, suites
@@ -24,6 +25,7 @@ from tests.runner.execution import RESULTS, Result, Runner
 from tests.runner.suites import ROOT, Suite
 
 FLAKY_MAX: Final = 3
+PARALLEL_TIERS: Final = 3  # One more than the two cores that the suite is sized for, because tests also wait.
 DISK_BYTES_MIN: Final = 4 << 30  # Each node preallocates 128 MiB.
 
 
@@ -77,13 +79,16 @@ def main() -> int:
 
 
 def run_in_order(runner: Runner, chosen: Sequence[Suite]) -> list[Result]:
-    """Run one suite at a time, because other load makes nodes lose their leases.
+    """Run the tiers without real leases side by side, and then each other suite alone.
 
-    The static checks and the simulations have no real deadlines and use one core each, so they run side by side.
+    One process for each tier is cheaper than several workers, which would each collect all of its tests.
     """
-    parallel = [suite for suite in chosen if suite.name in ("static", "simulation")]
-    with ThreadPoolExecutor() as pool:
-        results = list(pool.map(runner.run, parallel))
+    parallel = [suite for suite in chosen if suite.kind == "tier" and suite.name != "process"]
+    if len(parallel) < 2:
+        return [runner.run(suite) for suite in chosen]
+    longest_first = sorted(parallel, key=lambda suite: -suite.cpu_budget_s)
+    with ThreadPoolExecutor(PARALLEL_TIERS) as pool:
+        results = list(pool.map(runner.run, (replace(suite, workers=1) for suite in longest_first)))
     return results + [runner.run(suite) for suite in chosen if suite not in parallel]
 
 
@@ -110,7 +115,8 @@ def summarize(results: Sequence[Result], flaky_before: Sequence[str] = ()) -> in
     """Print the summary, and return the exit status. `flaky_before` comes from `make test` in the same CI run."""
     print("\n=== Summary")
     for result in results:
-        verdict, cpu_s = "FAILED" if result.failures else "ok", sum(result.cpu_s.values())
+        verdict = "FAILED" if result.failures else "cut" if result.is_cut_short else "ok"
+        cpu_s = sum(result.cpu_s.values())
         print(f"{result.name:24}{verdict:7}{result.passed:6} tests{result.wall_s:6.0f} s{cpu_s:6.0f} CPU s")
     skipped = sum((result.skipped for result in results), Counter[str]())
     flaky = [*flaky_before, *(test for result in results for test in result.flaky)]

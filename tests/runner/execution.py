@@ -88,7 +88,9 @@ class Runner:
         if (folder / "rerun").exists():  # The next run must not erase the only evidence of a flaky test.
             folder.rename(folder.with_name(f"{suite.name}-failed-{folder.stat().st_mtime_ns}"))
         shutil.rmtree(folder, ignore_errors=True)
-        options = [f"--deadline={deadline}", *(["--cov", "--cov-report="] if suite.coverage_of else [])]
+        options = [f"--deadline={deadline}", f"--part={suite.part}/{suite.parts}"]
+        if suite.coverage_of:
+            options += ["--cov", "--cov-report="]
         if suite.workers > 1:
             options += [f"-n{suite.workers}", f"--dist={suite.distribution}", "--no-loadscope-reorder"]
         first = self._pytest(suite, folder, [*options, *suite.selection], result)
@@ -114,27 +116,22 @@ class Runner:
         """Return the report of one pytest run, or None after noting in `result` that pytest itself failed."""
         command = [sys.executable, "-m", "pytest", "-q", "-rfE", "--no-header", "--durations=5"]
         command += ["-p", "tests.runner.plugin", f"--results={folder}", *arguments]
-        status = subprocess.run(command, cwd=self._root, env=self._environment(suite), check=False).returncode
+        with self._start(suite, command) as process:
+            for line in process.stdout:
+                print(f"{suite.name} | {line}", end="", flush=True)
         if (path := folder / "report.json").exists():
             report = json.loads(path.read_text())
-            if status == (1 if report["failed"] else 0):
+            if process.returncode == (1 if report["failed"] else 0):
                 return report
         free_gib = shutil.disk_usage(tempfile.gettempdir()).free / 2**30
         result.failures.append(
-            f"{suite.name}: pytest ended with status {status} ({free_gib:.1f} GiB of disk are free)."
+            f"{suite.name}: pytest ended with status {process.returncode} ({free_gib:.1f} GiB of disk are free)."
         )
         return None
 
     def _run_command(self, suite: Suite, command: str, result: Result) -> None:
         program, *arguments = command.split()
-        with subprocess.Popen(
-            [Path(sys.executable).with_name(program), *arguments],
-            cwd=self._root,
-            env=self._environment(suite),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-        ) as process:
+        with self._start(suite, [Path(sys.executable).with_name(program), *arguments]) as process:
             output = process.stdout.read().strip()
             _, status, usage = os.wait4(process.pid, 0)
             process.returncode = os.waitstatus_to_exitcode(status)
@@ -142,6 +139,16 @@ class Runner:
         print(f"\n$ {command}", output if status else output.rpartition("\n")[2], sep="\n", flush=True)
         if status:
             result.failures.append(f"{suite.name}: `{command}` ended with status {process.returncode}.")
+
+    def _start(self, suite: Suite, command: Sequence[str | Path]) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            command,
+            cwd=self._root,
+            env=self._environment(suite),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            errors="replace",
+        )
 
     def _environment(self, suite: Suite) -> dict[str, str]:
         return {

@@ -26,6 +26,13 @@ OUT_OF_TIME: Final = "CI ran out of time before this test started."
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--results", type=Path, help="the folder for the report and the logs of failed tests")
     parser.addoption("--deadline", type=float, default=math.inf, help="the monotonic time at which to stop")
+    parser.addoption("--part", default="1/1", help="run only part K of N of the tests, given as K/N")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    part, parts = map(int, config.getoption("--part").split("/"))
+    chosen = set(sorted(item.nodeid for item in items)[part - 1 :: parts])
+    items[:] = [item for item in items if item.nodeid in chosen]
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -14,7 +14,7 @@ from tests.runner import budget
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 TRACED_CPU_S_MAX: Final = 3
-"""Coverage leaves out more expensive files, so that it fits into one shard. Its figures are therefore lower bounds."""
+"""Coverage leaves out files that cost more than this, so that it fits into one shard. Its figures are lower bounds."""
 _SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
 
 
@@ -36,6 +36,8 @@ class Suite:
     coverage_of: Sequence[str] = ()
     cpu_budget_s: float = 0
     seconds: float = 0
+    parts: int = 1
+    part: int = 1
     selection: Sequence[str] = ()
     """The files and test ids that the patterns above select, as arguments for pytest."""
 
@@ -67,11 +69,21 @@ def load(root: Path = ROOT) -> dict[str, Suite]:
             selected[shard.name].append(file)
     for suite in declared:
         for tier in suite.coverage_of:
-            cpu_s = budget.recorded()[tier]
+            cpu_s = budget.recorded().get(tier, {})
             selected[suite.name] += [
                 file for file in selected[tier] if cpu_s.get(file, 0) <= TRACED_CPU_S_MAX
             ]
-    return {suite.name: replace(suite, selection=in_folder_order(selected[suite.name])) for suite in declared}
+    parts = (
+        replace(
+            suite,
+            name=f"{suite.name}-{part}" if suite.parts > 1 else suite.name,
+            part=part,
+            selection=in_folder_order(selected[suite.name]),
+        )
+        for suite in declared
+        for part in range(1, suite.parts + 1)
+    )
+    return {suite.name: suite for suite in parts}
 
 
 def all_test_files(root: Path = ROOT) -> list[str]:

@@ -97,6 +97,19 @@ def test_a_suite_is_cut_short_at_its_deadline(runner, tmp_path):
     assert (result.is_cut_short, result.failures) == (True, [])
 
 
+def test_the_parts_of_a_shard_run_each_test_once(runner, tmp_path):
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/suites.toml").write_text(
+        'shard.long = {about = "", files = ["*"], parts = 2, workers = 1}'
+    )
+    (tmp_path / "tests/test_a.py").write_text(
+        "".join(f"def test_{name}(): print('{name}', file=open('ran', 'a'))\n" for name in "abc")
+    )
+    results = [runner.run(part) for part in suites.load(tmp_path).values()]
+    assert [(result.name, result.passed) for result in results] == [("long-1", 2), ("long-2", 1)]
+    assert (tmp_path / "ran").read_text().split() == ["a", "c", "b"]
+
+
 def test_a_suite_fails_if_one_of_its_commands_fails(runner):
     [failure] = runner.run(Suite("sample", "tier", "", commands=["python -c 1/0", "python -c 1"])).failures
     assert "1/0" in failure
@@ -185,7 +198,7 @@ def test_a_test_that_no_suite_would_run_is_an_error(tmp_path, file, text):
 
 def test_no_file_is_in_two_shards(known):
     shards = [suite for suite in known.values() if suite.kind == "shard" and not suite.coverage_of]
-    counts = Counter(file for shard in shards for file in shard.selection)
+    counts = Counter(file for shard in shards if shard.part == 1 for file in shard.selection)
     assert [file for file, count in counts.items() if count > 1] == []
 
 
