@@ -16,9 +16,9 @@ from node.worker.held.holding import Holding
 from node.worker.messages import TaskKey
 from node.worker.settings import WorkerSettings
 from tests.held import below_a_keeper
-from tests.process.worker_pool import WAIT_S, PoolUnderTest, is_alive, key_of, running_pool, usage_of
+from tests.process.worker_pool import PoolUnderTest, is_alive, key_of, running_pool, usage_of
 from tests.transcripts import transcribed
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 from tests.walls import needs_walls, walled_pool
 from workflow import codec
 from workflow.messages import Size
@@ -199,7 +199,7 @@ async def test_one_that_waits_for_room_gives_signs_of_life(tmp_path):
 async def test_its_plan_is_kept_while_its_runner_starts_however_many_others_come():
     async with running_pool(**OFFERING, plans_max=2) as rig:
         key = submit(rig, "await_occupy")
-        async with asyncio.timeout(WAIT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while key not in rig.outcomes:
                 await rig.value("await_occupy", data={"sleep_s": len(rig.outcomes) / 1e6})
         await value_of(rig, key)

@@ -32,6 +32,7 @@ PIN = "t==1.0.0"
 PASSWORD = "sesame-4711"
 HIDDEN = "[secret echo.password]"
 ECHO = {"connection": "echo"}
+_packages_by_source = {}
 
 
 def unpacked(folder, source, **options):
@@ -43,10 +44,9 @@ def unpacked(folder, source, **options):
 class Rig(PoolUnderTest):
     """It is also the node around the pool, with one package, and one connection to a server that echoes."""
 
-    package = None
-
-    def __init__(self, folder, **settings):
-        self.unpacked = unpacked(folder, Path(__file__).with_name("host_package.py").read_text())
+    def __init__(self, folder, *, source=None, **settings):
+        self.source = source or Path(__file__).with_name("host_package.py").read_text()
+        self.unpacked = unpacked(folder, self.source)
         self.rules, self.told, self.heard, self.accepted, self.closed = "", [], [], 0, 0
         door = Door(self)
         self.hosts = Hosts(WorkerSettings(**settings), door, self)
@@ -89,8 +89,9 @@ class Rig(PoolUnderTest):
         return False
 
     async def described(self, pin):
-        Rig.package = Rig.package or await self.hosts.describe(self.unpacked, "t", "1.0.0")
-        return Rig.package
+        if self.source not in _packages_by_source:
+            _packages_by_source[self.source] = await self.hosts.describe(self.unpacked, "t", "1.0.0")
+        return _packages_by_source[self.source]
 
     async def folder(self, pin):
         return self.unpacked

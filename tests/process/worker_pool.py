@@ -25,11 +25,11 @@ from node.worker.messages import (
 )
 from node.worker.pool import WorkerPool
 from node.worker.settings import WorkerSettings
+from tests.waiting import DEADLINE_S
 from workflow import codec
 from workflow.messages import Usage
 
 STEPS = "tests.process.worker_steps"
-WAIT_S = 20.0  # for what takes milliseconds: only a failing test waits so long
 
 
 class PoolUnderTest:
@@ -126,7 +126,7 @@ class PoolUnderTest:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until what the pool has delivered fulfils the condition."""
-        async with asyncio.timeout(WAIT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while not condition():
                 self._changed.clear()
                 await self._changed.wait()

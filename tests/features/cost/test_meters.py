@@ -66,12 +66,8 @@ def test_a_lost_attempt_shows_no_usage() -> None:
 
 
 @pytest.mark.parametrize("has_walls", [False, pytest.param(True, marks=needs_walls)])
-async def test_the_step_of_a_package_meters_however_it_ends(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_walls: bool
-) -> None:
-    source, unpacked = Path(metering_steps.__file__).read_text(), test_hosts.unpacked
-    monkeypatch.setattr(test_hosts, "unpacked", lambda folder, _: unpacked(folder, source))
-    async with test_hosts.running(tmp_path) as rig:
+async def test_the_step_of_a_package_meters_however_it_ends(tmp_path: Path, has_walls: bool) -> None:
+    async with test_hosts.running(tmp_path, source=Path(metering_steps.__file__).read_text()) as rig:
         if has_walls:
             await rig.pool.walls.measure()
             rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
