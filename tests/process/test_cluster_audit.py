@@ -28,7 +28,6 @@ from tests.node_process import NodeProcess, node, run_cli
 from tests.seeds import fresh_seed
 from tests.small_disk import fill, mounted
 from tests.time_authority import TimeAuthority
-from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start, SyncClient
 
@@ -157,7 +156,7 @@ def check_bucket(store: Any, address: str) -> None:
             return super().read(size)
 
     shelf = shelf_at(address)
-    with pytest.raises(OSError, check=transcribed()):
+    with pytest.raises(OSError, match=r"\bbucket audit\b"):
         shelf.put("a", Torn(b"torn"))
     assert shelf.read("a", 0, 9) is None
     assert [shelf.put("a", BytesIO(text)) for text in (b"first", b"second")] == [True, False]
