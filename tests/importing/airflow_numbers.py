@@ -7,67 +7,66 @@ from tests.importing.numbers import Numbers, Row
 from workflow.importing.airflow.library import WORK_MAX
 
 _TABLE = [
-    Row("`DAG`, `@dag`, `@asset`", "same", "one workflow each"),
+    Row("`DAG`, `@dag`, `@asset`", "same", "One workflow each"),
     Row(
         "`>>`, `<<`, `chain`, `chain_linear`, `cross_downstream`, `set_upstream`, task groups, labels",
         "same",
-        "edges",
+        "Edges",
     ),
-    Row("loops, conditions and functions of the file, over constants", "same", "gone through while reading"),
+    Row("Python loops, conditions and functions over constants", "same", "Evaluated during the import"),
     Row(
-        "results as arguments, `params`, `{{ params.x }}`, `{{ ds }}`",
+        "Results as arguments, `params`, `{{ params.x }}`, `{{ ds }}`",
         "same",
         "`{{ node.ID }}`, declared inputs, templates",
     ),
     Row(
-        "`retries`, `retry_delay`, `execution_timeout`, `default_args`, `max_active_runs`", "same", "policies"
+        "`retries`, `retry_delay`, `execution_timeout`, `default_args`, `max_active_runs`", "same", "Policies"
     ),
     Row(
-        "a cron `schedule`",
+        "A cron `schedule`",
         "same",
-        "`ID.schedule.json`, with the zone of `start_date`; a run gets `logical_date`",
+        "`ID.schedule.json`, in the time zone of `start_date`; each run gets `logical_date`",
     ),
     Row(
-        "branches, short circuits, setup and teardown, trigger rules",
+        "Branches, short circuits, setup and teardown, trigger rules",
         "same",
-        "conditions. With a rule that sees failures or skips, each task has a step that says how it has ended",
+        "Conditions, plus an outcome step per task if a rule depends on failures or skips",
     ),
-    Row("`EmptyOperator`; `TriggerDagRunOperator` that waits", "same", "`expression`; `sub_workflow`"),
+    Row("`EmptyOperator`; a `TriggerDagRunOperator` that waits", "same", "`expression`; `sub_workflow`"),
     Row(
-        "a DAG with tasks side by side, and only rules of success",
+        "Parallel tasks in a DAG with only success rules",
         "different",
-        "a failure ends the tasks beside it too",
+        "A failure also ends the parallel tasks",
     ),
     Row(
         "`one_success`, `one_failed`, `one_done`, `always`",
         "different",
-        "the task begins when all before it have ended",
+        "The task starts after all upstream tasks have ended",
     ),
     Row(
-        "`expand` of a task, `TimeDeltaSensor`, a `timedelta` as schedule, `catchup`, growing waits",
+        "`expand` of a task, `TimeDeltaSensor`, a `timedelta` schedule, `catchup`, exponential backoff",
         "different",
-        "`for_each`, `delay`, `every`; the report says how",
+        "`for_each`, `delay`, `every`; see the report",
     ),
     Row(
-        "`@task`, `PythonOperator`, operators that the file defines",
+        "`@task`, `PythonOperator`, operators defined in the file",
         "not_carried_over",
-        "a stub in the package `FILE_tasks`, with the original as a comment. It fails until you fill it "
-        "in, and cannot skip its task",
+        "A stub in the `FILE_tasks` package, with the original as a comment",
     ),
     Row(
         "`BashOperator` and other operators",
         "not_carried_over",
-        "a `fail` step with its edges and retries; `conn_id`s are listed",
+        "A `fail` step with its edges and retries; `conn_id` values are listed",
     ),
     Row(
-        "tasks or edges that only running the file would tell; `expand` of a group",
+        "Tasks or edges known only at run time; `expand` of a group",
         "not_carried_over",
-        "a `fail` step before all tasks names the line",
+        "An initial `fail` step that names the line",
     ),
     Row(
-        "assets and own timetables as schedule, `@once`, `dagrun_timeout`, pools, callbacks, other Jinja",
+        "Asset schedules, custom timetables, `@once`, `dagrun_timeout`, pools, callbacks, other Jinja",
         "not_carried_over",
-        "the report names them",
+        "Listed in the report",
     ),
 ]
 
@@ -80,19 +79,19 @@ def numbers() -> Numbers:
     return Numbers(
         engine="airflow",
         title="Airflow",
-        files="`example_dags` of the wheel `apache-airflow-core` 3.3.2",
+        files="the `example_dags` of the `apache-airflow-core` 3.3.2 wheel",
         imports=[import_of(name) for name in examples()],
         compared=len(examples()),
         compared_with="Airflow's `DagBag`",
         table=_TABLE,
         notes=[
-            f"The {len(dags)} DAGs have the {sum(map(len, dags))} tasks that Airflow reads, in the same "
-            "order and with the "
-            f"same trigger rules and retries. In DAGs written for the test, {run} tasks behind branches "
-            "and trigger rules "
-            "run, are skipped or fail as in Airflow's own run of them.",
-            f"A file may have 1 MiB, and reading it may take {WORK_MAX:,} steps. What it imports is not read: calls of "
-            "such code are in the report. Texts under names such as `password` or `token` are left out, also of the "
-            "comments in stubs; a secret under another name is not found.",
+            "A stub fails until you implement it, and it cannot skip its task. The importer does not read "
+            "modules that the file imports, and reports calls into them. A file can be up to 1 MiB, and take "
+            f"up to {WORK_MAX:,} evaluation steps.",
+            "Strings with names such as `password` or `token` are removed, including from the comments in "
+            "stubs. Secrets with other names are not detected.",
+            f"The {len(dags)} imported example DAGs have the same {sum(map(len, dags))} tasks as in Airflow, "
+            f"with the same order, trigger rules and retries. In custom DAGs, {run} tasks downstream of "
+            "branches and trigger rules run, skip or fail as they do in Airflow.",
         ],
     )

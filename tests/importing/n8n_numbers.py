@@ -8,61 +8,63 @@ from tests.importing.numbers import Numbers, Row
 from workflow.importing.reading import read
 
 TABLE = [
-    Row("Manual Trigger, Execute Workflow Trigger", "same", "the input `items`, an object for each item"),
-    Row(
-        "Schedule Trigger, Webhook",
-        "different",
-        "inputs, and a file for `schedules put`; the item has fewer fields",
-    ),
-    Row("IF, Filter, Switch 3", "same", "a `filter` for each output; not with conditions on dates"),
-    Row("Edit Fields, Rename Keys", "same", "an `expression`, or `javascript.run`"),
-    Row("Code, Function, Function Item", "same", "`javascript.run`; not Python, `require` or `this.helpers`"),
-    Row("Split Out, Aggregate, Sort, Limit, Remove Duplicates, Summarize", "same", "within one execution"),
-    Row("Merge", "same", "append, by position, by fields, all pairs, one branch; not SQL"),
+    Row("Manual Trigger, Execute Workflow Trigger", "same", "The `items` input, with one object per item"),
+    Row("IF, Filter, Switch 3", "same", "One `filter` per output; no date conditions"),
+    Row("Edit Fields, Rename Keys", "same", "`expression` or `javascript.run`"),
+    Row("Code, Function, Function Item", "same", "`javascript.run`; no Python, `require` or `this.helpers`"),
+    Row("Split Out, Aggregate, Sort, Limit, Remove Duplicates, Summarize", "same", "Within one execution"),
+    Row("Merge", "same", "Append, by position, by fields, all pairs or one branch; no SQL"),
     Row(
         "HTTP Request 3 and 4",
         "same",
-        "`http` for each item; not pages or files. With a login it is *different*",
-    ),
-    Row(
-        "Loop Over Items", "different", "`for_each`, which goes on after a batch of which nothing comes back"
+        "`http` for each item; no pagination or files; *different* with authentication",
     ),
     Row(
         "Wait for a time, No Operation, Stop and Error, Execute Workflow",
         "same",
         "`delay`, `fail`, `sub_workflow`",
     ),
-    Row("Respond to Webhook", "different", "the result of the workflow, sent at its end with the status 200"),
+    Row("Disabled nodes, Execute Once, Always Output Data", "same"),
     Row(
-        "Postgres and MySQL queries, Send Email, a text to Slack",
+        "Schedule Trigger, Webhook",
         "different",
-        "steps of our packages, for each item",
+        "Inputs and a file for `schedules put`; fewer fields in the item",
     ),
-    Row("disabled nodes, Execute Once, Always Output Data", "same"),
-    Row("On Error", "different", "the item's `error` is a text of ours"),
-    Row("Retry On Fail", "different", "only the item that failed is tried again"),
+    Row("Loop Over Items", "different", "`for_each`, which continues after a batch that returns nothing"),
+    Row("Respond to Webhook", "different", "The workflow's result, sent when it ends, with status 200"),
     Row(
-        "two edges into one input",
+        "Postgres and MySQL queries, Send Email, Slack text messages",
         "different",
-        "one run with all items; *the same* for nodes that work item by item",
+        "The project's package steps, for each item",
     ),
-    Row("sticky notes, nodes that no trigger leads to, settings", "different", "kept under `_source`"),
-    Row("`$now`, Luxon, `$env`, `$vars`, n8n's own methods such as `.isEmpty()`", "not_carried_over"),
-    Row("other types and options, newer versions, other edges that lead back", "not_carried_over"),
+    Row("On Error", "different", "Different wording in the item's `error`"),
+    Row("Retry On Fail", "different", "Retries only the failed item"),
+    Row(
+        "Two edges into one input",
+        "different",
+        "One run with all items; *same* for nodes that process items individually",
+    ),
+    Row("Sticky notes, nodes unreachable from a trigger, settings", "different", "Stored under `_source`"),
+    Row("`$now`, Luxon, `$env`, `$vars`, n8n methods such as `.isEmpty()`", "not_carried_over"),
+    Row("Other node types and options, newer versions, other backward edges", "not_carried_over"),
 ]
 NOTES = [
-    "Each trigger gives a workflow. A step's result is a list of `{json}`; where n8n would not run a node, it is "
-    "empty. A node that is not carried over fails when an item reaches it. The workflow's result is the `json` of the "
-    "items of the last node that ran. Pinned data is left out.",
-    "A comparison of a field with a value, and fields that are written out, become our expressions. All else runs as "
-    "JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and `$('Node')`, also its paired `item`. "
-    "A name that is not defined fails the step, where n8n gives nothing. Such a step has the limits of "
-    "`javascript.run` for all its items together: 10 s unless you raise `time_limit`, and a result of 8 MiB.",
-    "Nodes that act outside keep n8n's order; those that only compute run side by side, so one that fails may end "
-    "the execution sooner or later than in n8n. Requests have our `Accept`, `User-Agent` and `Idempotency-Key`, go ten "
-    "at a time, and stop at the first that fails. An answer that is a single JSON number or text is the field `data`.",
-    "The comparison has the items at every output outside of loops, the result, the node that fails, and the requests "
-    "that a server gets. MySQL, mail, Slack and the times of schedules are not compared with n8n.",
+    "Each trigger becomes a workflow. A step's result is a list of `{json}` items, which is empty if "
+    "n8n would not run the node. A node that was not carried over fails when an item reaches it. The "
+    "workflow's result is the `json` of the items from the last node that ran. Pinned data is not "
+    "imported.",
+    "Literal fields, and comparisons of a field with a value, become native expressions. Everything "
+    "else runs as JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and "
+    "`$('Node')`, including its paired `item`. Unlike in n8n, an undefined name fails the step. The "
+    "limits of `javascript.run` apply to all items of a step together: 10 s unless you raise "
+    "`time_limit`, and a result of 8 MiB.",
+    "Nodes with side effects run in n8n's order. Other nodes run in parallel, so a failure can end "
+    "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
+    "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "
+    "failure. A response that is a single JSON number or string goes into the `data` field.",
+    "The tests compare the items at every output outside loops, the result, the failing node, and the"
+    " requests that a server receives. MySQL, email, Slack and schedule times are not compared with "
+    "n8n.",
 ]
 
 
@@ -70,7 +72,7 @@ def numbers() -> Numbers:
     return Numbers(
         engine="n8n",
         title="n8n",
-        files="workflows that were written for the test, with its most used nodes",
+        files="custom workflows with the most used n8n nodes",
         imports=[read(file.read_bytes(), file.name) for file in FILES],
         compared=sum(map(len, data("answers").values())),
         compared_with=f"n8n {VERSION}",

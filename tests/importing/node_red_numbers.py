@@ -8,57 +8,55 @@ from tests.importing import node_red_cases as cases
 from tests.importing.node_red_flows import FLOWS
 from tests.importing.numbers import Numbers, Row
 
-TABLE = (
+TABLE = [
     Row(
-        "inject", "same", "a workflow; its repeat or crontab is a schedule to make, in whole minutes and UTC"
+        "inject",
+        "same",
+        "A workflow; a repeat or crontab becomes a schedule to create, in whole minutes and UTC",
     ),
-    Row(
-        "http in, http response",
-        "different",
-        "a hook, which takes only POST and answers with the payload alone",
-    ),
-    Row(
-        "mqtt in, mqtt out, mqtt-broker",
-        "different",
-        "the trigger and step of the package mqtt, and a connection",
-    ),
-    Row("debug", "same", "a list in the result"),
+    Row("debug", "same", "A list in the result"),
     Row(
         "change, template",
         "same",
-        "an `expression` where it sets fixed values; else `javascript.run`, `jsonata.run`",
+        "`expression` for fixed values, otherwise `javascript.run` or `jsonata.run`",
     ),
     Row(
         "switch, range, split, sort, json, csv, xml",
         "same",
-        "`javascript.run`, with `jsonata.run` for JSONata",
+        "`javascript.run`, and `jsonata.run` for JSONata",
     ),
-    Row("function", "same", "`javascript.run`; not with modules, `Buffer`, `util` or `setInterval`"),
-    Row("delay", "same", "a `delay` step; reset and flush reach only messages of their own execution"),
-    Row(
-        "join, batch",
-        "different",
-        "by count they wait for later executions; by time they have only their own",
-    ),
-    Row("yaml", "different", "`parse` and `format`"),
-    Row("http request", "different", "an `http` step for each message; keys and logins become secrets"),
+    Row("function", "same", "`javascript.run`; no modules, `Buffer`, `util` or `setInterval`"),
+    Row("delay", "same", "A `delay` step; reset and flush affect only the same execution"),
     Row(
         "catch, link nodes, junction, subflow",
         "same",
-        "edges; what is called is a part of each workflow that calls it",
+        "Edges; called nodes are copied into each calling workflow",
     ),
     Row(
-        "context of node, flow and global",
+        "http in, http response", "different", "A webhook that accepts only POST and returns only the payload"
+    ),
+    Row(
+        "mqtt in, mqtt out, mqtt-broker", "different", "The mqtt package's trigger and step, and a connection"
+    ),
+    Row(
+        "join, batch",
         "different",
-        "one value in the cache; its workflows run one at a time",
+        "By count, they wait for later executions; by time, they group only their own execution's messages",
     ),
-    Row("comment, group, nodes that are disabled or not reached", "different", "left out"),
-    Row("wires in a circle", "not_carried_over", "write a `while_loop`"),
+    Row("yaml", "different", "`parse` and `format`"),
+    Row("http request", "different", "An `http` step for each message; keys and credentials become secrets"),
     Row(
-        "exec, file, watch, tcp, udp, websocket, html, trigger, rbe, status, complete, others' nodes",
+        "Node, flow and global context",
+        "different",
+        "One value in the cache; workflows that use it run one at a time",
+    ),
+    Row("comment, group, disabled or unreachable nodes", "different", "Omitted"),
+    Row("Wires that form a cycle", "not_carried_over", "Write a `while_loop` instead"),
+    Row(
+        "exec, file, watch, tcp, udp, websocket, html, trigger, rbe, status, complete, third-party nodes",
         "not_carried_over",
     ),
-)
+]
 
 
 def numbers() -> Numbers:
@@ -71,13 +69,14 @@ def numbers() -> Numbers:
         files=f"the example flows in npm's `@node-red/nodes` {cases.VERSION}",
         imports=imports,
         compared=len(json.loads(cases.RECORDED.read_text(encoding="utf-8")).keys() - FLOWS.keys()),
-        compared_with="what reaches `debug` in Node-RED, or what its endpoint answers",
+        compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
-        notes=(
-            f"The files have {len(workflows)} starts, of which {whole} come along whole. The other "
-            f"{len(workflows) - whole} reach a node that is not carried over, and are not run in Node-RED; nor is what "
-            "hangs on `status` and `complete`. Requests go to a server of the tests. Ids of messages, times and stacks "
-            f"are not compared, nor, for {len(cases.BY_THE_CLOCK)} starts, how the clock groups their messages. "
-            f"{len(FLOWS)} flows of the tests are compared too, for subflows, catches, context and quoting.",
-        ),
+        notes=[
+            f"The example flows have {len(workflows)} entry points, of which {whole} import completely. The "
+            f"other {len(workflows) - whole} reach a node that is not carried over. The tests do not run those"
+            " in Node-RED, or anything downstream of `status` and `complete`. Requests go to a local server. "
+            "Message IDs, times and stack traces are not compared, and neither is time-based grouping for "
+            f"{len(cases.BY_THE_CLOCK)} entry points. Another {len(FLOWS)} custom flows cover subflows, catch "
+            "nodes, context and quoting.",
+        ],
     )

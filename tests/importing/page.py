@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import textwrap
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -12,7 +14,7 @@ from workflow.importing.engines import ENGINES
 HERE = Path(__file__).parent
 PAGE = HERE.parents[1] / "docs" / "importing.md"
 
-_VERDICTS = {"same": "the same", "different": "different", "not_carried_over": "not carried over"}
+_VERDICTS = {"same": "Same", "different": "Different", "not_carried_over": "Not carried over"}
 
 
 def page() -> str:
@@ -24,7 +26,8 @@ def page() -> str:
     ]
     head = "<!-- Written by `python -m tests.importing.page`, from tests/importing/manual.txt and *_numbers.py. -->"
     title, _, manual = (HERE / "manual.txt").read_text().partition("\n")
-    lines = [title, head, manual, *_summary(engines), *(line for each in engines for line in _section(each))]
+    sections = [line for each in engines for line in _section(each)]
+    lines = [title, head, manual.rstrip("\n"), *sections, *_summary(engines)]
     return "\n".join(lines) + "\n"
 
 
@@ -32,26 +35,38 @@ def _row(*cells: object) -> str:
     return "| " + " | ".join(str(each).replace("\\|", "|").replace("|", "\\|") for each in cells) + " |"
 
 
+def _wrapped(paragraph: str) -> str:
+    """Wrap a paragraph at 120 columns, without breaking code spans."""
+    protected = re.sub(r"`[^`]*`", lambda span: span[0].replace(" ", "\0"), paragraph)
+    return textwrap.fill(protected, 120, break_long_words=False, break_on_hyphens=False).replace("\0", " ")
+
+
 def _summary(engines: list[Numbers]) -> Iterator[str]:
-    yield "## In numbers"
-    yield "A file is *whole* when all its constructs are the same or different. `pytest tests/importing` compares."
+    yield from ("", "## Test coverage", "")
+    yield _wrapped(
+        "The tests in `tests/importing` import the files below and compare the results with the original engines. "
+        "A file is *complete* if all its constructs are carried over. The next three columns count constructs, and "
+        "*Matching* counts the runs or files that give the reference result."
+    )
     yield ""
-    yield _row("from", "files", "whole", *_VERDICTS.values(), "agree", "with")
+    yield _row("Engine", "Files", "Complete", *_VERDICTS.values(), "Matching", "Reference")
     yield _row("---", *["---:"] * 6, "---")
     for each in engines:
         counts = verdicts_of(each.imports)
         whole = sum(imported.is_whole for imported in each.imports)
         figures = (len(each.imports), whole, *(counts[verdict] for verdict in _VERDICTS), each.compared)
         yield _row(each.title, *(f"{figure:,}" for figure in figures), each.compared_with)
+    yield ""
+    yield from (f"- {each.title}: {each.files}." for each in engines)
 
 
 def _section(numbers: Numbers) -> Iterator[str]:
-    yield from ("", f"## {numbers.title}", f"Counted in {numbers.files}.", "")
-    yield from (_row("construct", "is", "how"), _row(*["---"] * 3))
+    yield from ("", f"## {numbers.title}", "")
+    yield from (_row("Construct", "Result", "Details"), _row(*["---"] * 3))
     for verdict, words in _VERDICTS.items():
         yield from (_row(row.constructs, words, row.how) for row in numbers.table if row.verdict == verdict)
     for note in numbers.notes:
-        yield from ("", note)
+        yield from ("", _wrapped(note))
 
 
 if __name__ == "__main__":

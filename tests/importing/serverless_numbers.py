@@ -6,80 +6,62 @@ from tests.importing.numbers import Numbers, Row
 from tests.importing.serverless_files import FOLDER, examples, scenarios
 from workflow.importing.reading import read
 
-TABLE = (
+TABLE = [
     Row(
         "`do`, `set`, `switch`, `wait`, `if`, `then`",
         "same",
-        "A `then` that jumps back makes a `while_loop`. `exit` ends its list, so in a `for` the round.",
+        "A backward `then` becomes a `while_loop`; `exit` ends its list, or the iteration in a `for`",
     ),
-    Row(
-        "`input`, `output`, `export`", "same", "Expressions run in `jq.run`; schemas are checked by draft 7."
-    ),
-    Row(
-        "`for`",
-        "same",
-        "A `while_loop` of up to 25,000 rounds, since each gets the output of the one before.",
-    ),
-    Row("`fork`", "same", "The output is the array of those of its branches."),
-    Row("`raise`", "same", "A `fail` step, whose message is the error as JSON."),
+    Row("`input`, `output`, `export`", "same", "`jq.run` for expressions; JSON Schema draft 7"),
+    Row("`for`", "same", "A `while_loop` of up to 25,000 iterations, each with the previous output"),
+    Row("`fork`", "same", "Outputs an array of the branch outputs"),
+    Row("`raise`", "same", "A `fail` step with the error as a JSON message"),
     Row(
         "`try`, `catch`, `retry`",
         "same",
-        "`count` counts the retries. After the last, `catch.do` runs; without one the error goes on.",
+        "`count` is the number of retries; then `catch.do` runs, or the error propagates",
     ),
-    Row("`call: http`", "same", "An `http` step, which waits for 30 s unless the task has a `timeout`."),
-    Row(
-        "functions, errors, retries, timeouts and authentications of `use`",
-        "same",
-        "Written out where they are used.",
-    ),
-    Row(
-        "`basic`, `bearer`, `$secrets` in a request",
-        "different",
-        "A password or token is a secret to be set.",
-    ),
+    Row("`call: http`", "same", "An `http` step; 30 s timeout unless the task has a `timeout`"),
+    Row("Functions, errors, retries, timeouts and authentications in `use`", "same", "Inlined"),
+    Row("`basic`, `bearer`, `$secrets` in a request", "different", "Passwords and tokens become secrets"),
     Row(
         "`oauth2`, `oidc`",
         "different",
-        "For `client_credentials` and `password` a step asks for the token, which its result shows.",
+        "For `client_credentials` and `password`, a step requests the token, which is visible in its result",
     ),
-    Row("`call: openapi`", "different", "Each run reads the document, and sends JSON."),
-    Row(
-        "`fork` with `compete`",
-        "different",
-        "All branches run to their end, and the first to end gives the output.",
-    ),
-    Row("`emit`", "different", "The event is the output and a line of the log; nothing publishes it."),
+    Row("`call: openapi`", "different", "Each run reads the document and sends JSON"),
+    Row("`fork` with `compete`", "different", "All branches finish; the first provides the output"),
+    Row("`emit`", "different", "The event is output and logged, but not published"),
     Row(
         "`listen`",
         "different",
-        "Events come as signals, each a whole CloudEvent. Attributes have to be equal; `correlate` is not checked.",
+        "Each signal is a full CloudEvent; attributes must be equal; `correlate` is ignored",
     ),
-    Row("`run: workflow`", "different", "A `sub_workflow` of the live version."),
-    Row("`schedule` with `cron`, `every`, or `on` one event", "different", "A file for `schedules put`."),
-    Row("`run: container`, `shell`, `script`", "not_carried_over", "No built-in step starts a process."),
+    Row("`run: workflow`", "different", "A `sub_workflow` of the live version"),
+    Row("`schedule` with `cron`, `every`, or `on` one event", "different", "A file for `schedules put`"),
+    Row("`run: container`, `shell`, `script`", "not_carried_over", "No built-in step starts a process"),
     Row(
-        "`call: asyncapi`, `grpc`, `mcp`, `a2a`; functions of catalogs",
+        "`call: asyncapi`, `grpc`, `mcp`, `a2a`; catalog functions",
         "not_carried_over",
-        "No step speaks these, and an import fetches nothing.",
+        "No step supports these protocols, and an import fetches nothing",
     ),
     Row(
-        "extensions",
+        "Extensions",
         "not_carried_over",
-        "One may stand in the place of any task, so the workflow fails at its start.",
+        "The workflow fails at its start, because an extension can replace any task",
     ),
-    Row("`compete` among branches that wait", "not_carried_over", "No branch can stop another."),
+    Row("`compete` between branches that wait", "not_carried_over", "A branch cannot stop another"),
     Row(
-        "`timeout` of a workflow, and of tasks but `call` and `listen`; `schedule.after`",
+        "`timeout` of a workflow, or of tasks other than `call` and `listen`; `schedule.after`",
         "not_carried_over",
-        "The workflow runs without them.",
+        "Ignored",
     ),
     Row(
         "`$runtime`, `$authorization`, definitions in `$workflow` and `$task`; computed durations",
         "not_carried_over",
-        "They have no counterpart.",
+        "No equivalent",
     ),
-)
+]
 
 
 def numbers() -> Numbers:
@@ -93,11 +75,13 @@ def numbers() -> Numbers:
         f"and its {len(examples())} examples",
         imports=[read(content, "workflow.yaml") for content in files],
         compared=len(scenarios()),
-        compared_with="the outputs that the scenarios state",
+        compared_with="The expected outputs of the scenarios",
         table=TABLE,
-        notes=(
-            "Version 1.0 is read; 0.8 is another language, and is refused. The input of a workflow is an object.",
-            "No scenario is left out. Those that call the Swagger Petstore or httpbin call a server of the test in "
-            "their place, so what those services answer is not compared. The examples state no outputs.",
-        ),
+        notes=[
+            "The importer reads version 1.0, and rejects 0.8, which is a different language. The workflow "
+            "input must be an object.",
+            "The tests run every conformance scenario. A local server replaces the Swagger Petstore and "
+            "httpbin, so the real responses of these services are not compared. The examples specify no "
+            "outputs.",
+        ],
     )

@@ -3,62 +3,49 @@
 from __future__ import annotations
 
 from tests.importing.numbers import Numbers, Row
-from tests.importing.states_cases import CANNOT_RUN, MOTO_DIFFERS, PUBLIC, RIGHT, cases, public
+from tests.importing.states_cases import CANNOT_RUN, PUBLIC, RIGHT, cases, public
 from tests.importing.states_own import OWN
 from workflow.importing.reading import read
 
 _TABLE = [
     Row("Pass, Succeed, Fail, Wait", "same", "`expression`, `fail`, `delay`"),
+    Row("Choice", "same", "A `switch`; `jq.run` for timestamps and for patterns with several `*`"),
     Row(
-        "Choice",
+        "Parallel, Map, the state machine's `TimeoutSeconds`",
         "same",
-        "a `switch`. Another type is no match, a missing `Variable` fails. Timestamps and patterns with "
-        "several `*` use `jq.run`",
+        "Edges, `for_each`, a one-item `for_each` with a time limit",
     ),
-    Row(
-        "Parallel, Map, `TimeoutSeconds` of the machine",
-        "same",
-        "edges, `for_each`, a `for_each` over one item with a time limit",
-    ),
-    Row("a jump back", "same", "a `while_loop` of up to 25,000 rounds, for any graph"),
-    Row(
-        "Retry, Catch",
-        "same",
-        "a `switch` on the error's name, and a jump back with a count for each retrier",
-    ),
+    Row("Backward transitions in any graph", "same", "A `while_loop` of up to 25,000 iterations"),
+    Row("Retry, Catch", "same", "A `switch` on the error name, and a loop with a counter for each retrier"),
     Row(
         "`InputPath`, `Parameters`, `ItemSelector`, `ResultSelector`, `ResultPath`, `OutputPath`, "
         "`Assign`, intrinsic functions",
         "same",
-        "expressions. `States.UUID` and `States.MathRandom` use `jsonata.run`",
+        "Expressions; `jsonata.run` for `States.UUID` and `States.MathRandom`",
     ),
     Row(
-        "paths with `*`, `[0,2]` or a filter that compares a field with a constant",
+        "Paths with `*`, `[0,2]` or a filter that compares a field with a constant",
         "same",
-        "`jq.run`; filters compare as RFC 9535 says",
+        "`jq.run`; filters follow RFC 9535",
     ),
     Row("JSONata", "same", "`jsonata.run`, with `$partition`, `$range` and `$uuid`"),
-    Row("`http:invoke`", "different", "`http` with a connection; the result has no `StatusText`"),
+    Row("`http:invoke`", "different", "`http` with a connection; no `StatusText` in the result"),
+    Row("`states:startExecution`", "different", "`sub_workflow`, which always waits; fewer result fields"),
+    Row("The context object", "different", "Thaiyyal Node IDs instead of ARNs"),
     Row(
-        "`states:startExecution`",
+        "Distributed Map, tolerated failures, batching by bytes, jitter, random seeds",
         "different",
-        "`sub_workflow`, which always waits; the result has fewer fields",
-    ),
-    Row("the context object", "different", "it has our ids in the place of ARNs"),
-    Row(
-        "distributed Map, tolerated failures, batches by bytes, jitter, a seed",
-        "different",
-        "the report says how",
+        "See the report",
     ),
     Row(
         "Lambda, activities, other services, `ItemReader`, `ResultWriter`, task tokens",
         "not_carried_over",
-        "a `fail` step that gets the arguments, and has paths, Retry and Catch around it: put your step there",
+        "A `fail` step for you to replace, with the arguments, paths, Retry and Catch in place",
     ),
     Row(
         "`..`, scripts and patterns in paths; hashes other than SHA-256; `$hash`, `$parse`",
         "not_carried_over",
-        "implementations disagree, or there is none here",
+        "Implementations disagree, or there is no equivalent",
     ),
 ]
 
@@ -68,33 +55,29 @@ def numbers() -> Numbers:
     if not public():
         raise FileNotFoundError(PUBLIC)
     runs = sum(len(case.inputs) for case in cases())
-    differences = "\n".join(
-        f"- It {how} ({', '.join(dict.fromkeys(f'`{name}`' for name, _ in each))})."
-        for how, each in MOTO_DIFFERS.items()
-    )
+    not_run = "; ".join(f"`valid-{name}` ({why})" for name, why in CANNOT_RUN.items())
     return Numbers(
         engine="states",
         title="Amazon States Language",
-        files="the valid definitions among the tests of `asl-validator`",
+        files="the valid definitions in the tests of `asl-validator`",
         imports=[read(path.read_bytes(), path.name) for path in paths],
         compared=runs - len(RIGHT),
-        compared_with="the interpreter in `moto`",
+        compared_with="The interpreter in `moto`",
         table=_TABLE,
         notes=[
-            "The input of the state machine is the inputs of the execution. Give one that is no object as "
-            "the only input "
-            "`$`: `-i '$=[1, 2]'`. A path or function that fails is `States.Runtime`, which no Retry or Catch takes. A "
-            "`Cause` that the engine writes has our words, and the quotas of Step Functions do not hold. "
-            "A definition with "
-            "a state that cannot be reached is refused, as it is there.",
-            f"{len(paths) - len(CANNOT_RUN)} of these files and {len(OWN)} definitions written for the test run {runs} "
-            "times. On both sides one rule answers in the place of all services, and `moto` gets npm's "
-            "`jsonata`, since "
-            "it evaluates none. `http:invoke`, nested state machines and time limits are tested without "
-            "`moto`. Not run: "
-            + "; ".join(f"`valid-{name}` ({why})" for name, why in CANNOT_RUN.items())
-            + ".",
-            f"In {len(RIGHT)} runs `moto` parts from the specification or the manual of Step Functions, and the test "
-            f"states the result; nothing is compared with AWS itself.\n\n{differences}",
+            "The state machine's input is the execution's inputs. If it is not an object, pass it as the only"
+            " input, named `$`: `-i '$=[1, 2]'`. In a Choice rule, a value of another type does not match, "
+            "and a missing `Variable` is an error. A failing path or function raises `States.Runtime`, which "
+            "Retry and Catch do not handle.",
+            "Engine-generated `Cause` messages have different wording, and Step Functions quotas do not "
+            "apply. As in Step Functions, a definition with an unreachable state is rejected.",
+            f"The tests compare {runs} runs with `moto`, using {len(paths) - len(CANNOT_RUN)} public "
+            f"definitions and {len(OWN)} custom ones. Nothing is compared with AWS itself. Both sides use the "
+            "same mock for all services, and `moto` uses npm's `jsonata` because it has no evaluator. "
+            "`http:invoke`, nested state machines and time limits are tested without `moto`. These "
+            f"definitions are not run: {not_run}.",
+            f"In {len(RIGHT)} runs, `moto` deviates from the specification or the Step Functions manual, so "
+            "the test specifies the result. `MOTO_DIFFERS` in `tests/importing/states_cases.py` lists these "
+            "cases.",
         ],
     )
