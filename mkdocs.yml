@@ -7,80 +7,88 @@ site_dir: build/site
 exclude_docs: hooks.py
 hooks: [docs/hooks.py]
 
-nav:
-  - Start here: index.md
-  - Tutorial: tutorial.md
-  - installing.md
-  - How-to guides:
+nav: # An entry without a title uses the first heading of its page.
+  - Home: index.md
+  - Get started:
+      - tutorial.md
+      - installing.md
+      - examples.md
+  - Guides:
       - how-to/README.md
-      - Workflows:
-          - Call a payment API once: how-to/pay-once.md
-          - Wait for an approval: how-to/approval.md
-          - how-to/four-eyes.md
-          - how-to/erase-a-person.md
-          - how-to/hold-data.md
-          - Work through a list: how-to/fan-out.md
-          - Log in with a form, and pass a file on: how-to/files.md
+      - Build workflows:
+          - how-to/pay-once.md
+          - how-to/approval.md
+          - how-to/fan-out.md
+          - how-to/files.md
           - how-to/database.md
-          - Repeat and schedule: how-to/schedule.md
-          - how-to/hand-out-data.md
-          - Test a workflow: how-to/test-a-workflow.md
+          - how-to/schedule.md
+          - templates.md
+      - Test and release:
+          - how-to/test-a-workflow.md
           - how-to/try-a-change.md
-          - Release changed Python code: how-to/release-code.md
-          - Find out why something waits: how-to/why-it-waits.md
+          - replay.md
+          - how-to/release-code.md
+      - Debug:
+          - how-to/why-it-waits.md
           - how-to/find-a-wrong-value.md
-          - Fourteen examples: examples.md
-      - Clusters:
-          - operations.md
-          - observability.md
-          - runbooks.md
+          - debugging.md
+          - breakpoints.md
+          - editor.md
+          - bundles.md
+      - Analyze and optimize:
+          - analytics.md
           - how-to/query-elsewhere.md
-          - how-to/check-an-audit-log.md
-      - migration.md
-      - Import from other engines: importing.md
+          - optimizing.md
+          - predictions.md
+      - Migrate:
+          - importing.md
+          - migration.md
+  # docs/hooks.py finds these two sections by name, and needs them at the top level.
   - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
   - Packages: [packages/README.md] # and the README of each, by docs/hooks.py
+  - Concepts:
+      - failures.md
+      - scaling.md
+      - comparison.md
+  - Operations:
+      - operations.md
+      - observability.md
+      - runbooks.md
+      - regions.md
+      - cost.md
+      - what-if.md
+  - Security and compliance:
+      - security.md
+      - how-to/four-eyes.md
+      - how-to/hand-out-data.md
+      - how-to/erase-a-person.md
+      - how-to/hold-data.md
+      - how-to/check-an-audit-log.md
+      - audit-format.md
+      - threat-model.md
+      - asvs.md
+      - reporting.md
   - Reference:
       - language.md
       - cli.md
+      - api.md
+      - openapi.md
+      - graphql.md
       - client.md
       - configuration.md
       - Limits: limits.md
-      - api.md
-      - HTTP API, route by route: openapi.md
-      - GraphQL: graphql.md
-      - regions.md
-      - analytics.md
-      - cost.md
-      - optimizing.md
-      - what-if.md
-      - predictions.md
-      - debugging.md
-      - replay.md
-      - bundles.md
-      - breakpoints.md
-      - editor.md
-      - Templates and catalogues: templates.md
-      - Metrics: metrics.md
+      - metrics.md
       - compatibility.md
-      - Changes: changelog.md
-  - Explanation:
-      - Architecture: architecture.md
-      - failures.md
-      - audit-format.md
-      - verification.md
-      - security.md
-      - threat-model.md
-      - asvs.md
+      - changelog.md
+  - Internals:
+      - architecture.md
       - raft.md
       - gossip.md
+      - verification.md
       - benchmarks.md
-      - scaling.md
-      - comparison.md
-      - Decisions:
+      - Architecture decision records:
           - adr/README.md
-      - Contributing: contributing.md
-      - Reporting vulnerabilities: reporting.md
+      - contributing.md
 
 not_in_nav: /adr/0*.md
 
