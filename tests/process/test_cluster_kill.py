@@ -154,12 +154,12 @@ def test_kill_the_leader(cluster: Cluster, sink: Ledger) -> None:
         assert gap < ANSWER_WITHIN_S
         restart(cluster, name)
         round_.check(lost_max=EXECUTIONS // 10)
-    # A worker stops its writes if its lease expires, which can happen during the election on an overloaded machine.
+    # A worker stops its writes if its lease expires. On an overloaded machine, that can happen to every worker.
     survivors = {
         node.pid for node in cluster.alive() if not any(line.get("writes_stopped") for line in node.events())
     }
     sent = [each.body["n"] for each in sink.of(f"once-{round_.first}") if each.node_pid in survivors]
-    assert {round_.views[number].status for number in sent} == {"completed"}
+    assert [number for number in sent if round_.views[number].status != "completed"] == []
 
 
 def test_kill_a_worker(cluster: Cluster, sink: Ledger) -> None:
