@@ -60,9 +60,10 @@ class NodeProcess:
         try:
             ready = self.wait_event("node.ready")
         except AssertionError:
-            if "--cluster" in self.options or PORT_LOST not in self.log_text():
+            chooses_port = "--cluster" not in self.options or "127.0.0.1:0" in self.options
+            if not chooses_port or PORT_LOST not in self.log_text():
                 raise
-            self.launch()  # another test has taken the port that the node had chosen
+            self.launch()  # Another process took the port that the node had chosen.
             ready = self.wait_event("node.ready")
         self.address = ready["api"]
         return self
