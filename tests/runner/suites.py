@@ -13,7 +13,7 @@ from typing import Final
 from tests.runner import budget
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-TRACED_CPU_S_MAX: Final = 3
+TRACED_CPU_S_MAX: Final = 1
 """Coverage leaves out files that cost more than this, so that it fits into one shard. Its figures are lower bounds."""
 _SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
 
