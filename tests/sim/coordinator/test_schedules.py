@@ -19,6 +19,7 @@ from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
 BLOCK = 3
 FRESH = int(os.environ.get("SCHEDULES_SIM_FRESH", "300" if os.environ.get("THAIYYAL_SOAK") else "3"))
+FRESH_PER_TEST = 10  # Several short tests can run on all workers.
 
 
 def play(seed: int) -> ScheduledWorld:
@@ -51,9 +52,10 @@ def test_seeds_that_have_failed(seed: int) -> None:
     play(seed)
 
 
-def test_fresh_seeds_decide_each_due_time_once() -> None:
+@pytest.mark.parametrize("start", range(0, FRESH, FRESH_PER_TEST))
+def test_fresh_seeds_decide_each_due_time_once(start: int) -> None:
     first = fresh_seed()
-    for seed in range(first, first + FRESH):
+    for seed in range(first, first + FRESH)[start : start + FRESH_PER_TEST]:
         play(seed)
 
 
