@@ -10,6 +10,8 @@ import random
 from collections.abc import Sequence
 from typing import TypeVar
 
+import pytest
+
 VARIABLE = "FRESH_SEED"
 
 T = TypeVar("T")
@@ -33,3 +35,8 @@ def some(cases: Sequence[T], count: int) -> list[T]:
 def examples(count: int) -> int:
     """Return the number of examples for an expensive property test: `count` in a shard, and a quarter elsewhere."""
     return count if os.environ.get("THAIYYAL_SOAK") else count // 4
+
+
+def in_rounds(count: int) -> pytest.MarkDecorator:
+    """Repeat a long property test in a shard, so that workers can share it. Its first argument is `round_`."""
+    return pytest.mark.parametrize("round_", range(count if os.environ.get("THAIYYAL_SOAK") else 1))

@@ -15,12 +15,13 @@ from hypothesis import strategies as st
 
 from node.coordinator.leader.timers import TimerWheel
 from node.coordinator.state.state import scopes_of
+from tests.seeds import in_rounds
 from tests.unit.coordinator.plans import Machine, Seg, make_plan
 from workflow import codec
 from workflow.messages import SegmentResult, Spawn, StepError, Wait
 
 PLAN = make_plan([Seg(steps=2, effect="read"), Seg(body=1, after=[0]), Seg(scope=1), Seg(after=[1])])
-TRIES = 20_000 if os.environ.get("THAIYYAL_SOAK") else 60
+TRIES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 60
 
 numbers = st.one_of(st.integers(-2, 6), st.sampled_from([-(2**63), 2**31, 2**63 - 1]))
 times = st.one_of(st.none(), st.floats(width=64), st.sampled_from([0.0, -1.0, 1e300]))
@@ -72,10 +73,11 @@ results = st.builds(
 )
 
 
+@in_rounds(5)
 @settings(max_examples=TRIES, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(results, min_size=1, max_size=4))
 @example([SegmentResult({}, (), None, {}, wait=Wait(0, "signal", -math.inf, name="x"))])
-def test_no_result_of_a_worker_stops_a_replica(given_results: list[SegmentResult]) -> None:
+def test_no_result_of_a_worker_stops_a_replica(round_: int, given_results: list[SegmentResult]) -> None:
     machine = Machine(PLAN)
     x = machine.start(PLAN)
     wheel = TimerWheel()

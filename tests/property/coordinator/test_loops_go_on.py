@@ -17,11 +17,12 @@ from node.coordinator.state.effects import Ready
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, encode_execution, scopes_of
+from tests.seeds import in_rounds
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, handled, make_plan, retrying, spawns
 from workflow.messages import ControlPlan, RetryPolicy, StepPolicy
 
 pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
-EXAMPLES = 20_000 if os.environ.get("THAIYYAL_SOAK") else 125
+EXAMPLES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 125
 ITEMS = 4
 WRITE = Seg(effect="write", scope=1)
 LETTERS = StepPolicy(on_exhausted="dead_letter", retry=RetryPolicy(max_attempts=2))
@@ -225,9 +226,10 @@ class Sink:
         return edge.live_by_default or number in chosen
 
 
+@in_rounds(5)
 @given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.sampled_from([200_000, 9]))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_nothing_is_sent_again_and_what_may_have_been_is_under_its_key(plan, script, room) -> None:
+def test_nothing_is_sent_again_and_what_may_have_been_is_under_its_key(round_, plan, script, room) -> None:
     sink = Sink(plan, script, room=room)
     x = sink.run()
     if not sink.tolerated:
@@ -237,10 +239,13 @@ def test_nothing_is_sent_again_and_what_may_have_been_is_under_its_key(plan, scr
     assert not x.doubts
 
 
+@in_rounds(5)
 @given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.integers(1, 60))
 @settings(max_examples=EXAMPLES, deadline=None)
 @pytest.mark.slow
-def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(plan, script, acts_before) -> None:
+def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(
+    round_, plan, script, acts_before
+) -> None:
     """Items that were begun under the rules of before may run anew, as they did."""
     sink = Sink(plan, script, acts_before=acts_before)
     sink.run()
@@ -249,10 +254,11 @@ def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(plan, script
     assert sink.machine.state.held == 0
 
 
+@in_rounds(5)
 @given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400))
 @settings(max_examples=EXAMPLES, deadline=None)
 @pytest.mark.slow
-def test_what_is_too_much_to_be_kept_is_sent_again_under_its_key(plan, script) -> None:
+def test_what_is_too_much_to_be_kept_is_sent_again_under_its_key(round_, plan, script) -> None:
     assume(len(plan.bodies) == 1)
     sink = Sink(plan, script, kept_bytes=ITEMS)
     sink.run()
