@@ -31,6 +31,7 @@ from node.cluster.autopilot import (
 from raft.errors import MembershipRefused
 from raft.settings import Settings
 from raft.storage_api import Config
+from tests.seeds import in_rounds
 from tests.sim.raft.lab import Lab, LabNode
 
 NAMES = "abcdefg"
@@ -227,16 +228,17 @@ story = st.lists(
 
 
 pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
-EXAMPLES = 200 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second or more
+EXAMPLES = 40 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second or more
 
 
+@in_rounds(5)
 @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @example(voters=3, first=5, events=[("drain", "a", 0), ("drain", "b", 0)])
 @example(voters=3, first=3, events=[("drain", "c", 2), ("drain", "a", 0), ("drain", "b", 0)])
 @example(voters=5, first=5, events=[("drain", "e", 2), *[("drain", name, 0) for name in "abcd"]])
 @given(voters=st.sampled_from([1, 3, 3, 5]), first=st.sampled_from([1, 2, 3, 3, 4, 5, 6, 7]), events=story)
 def test_it_stays_above_quorum_and_comes_to_rest_where_it_should(
-    voters: int, first: int, events: list[tuple[str, str, int]]
+    round_: int, voters: int, first: int, events: list[tuple[str, str, int]]
 ) -> None:
     live_through(voters, first, events)
 
