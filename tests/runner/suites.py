@@ -53,13 +53,14 @@ def load(root: Path = ROOT) -> dict[str, Suite]:
     if len(selected) < len(declared):
         raise ValueError("Two suites in tests/suites.toml have the same name. Rename one of them.")
     shards_first = sorted(declared, key=lambda suite: suite.kind == "tier")
+    with_slow_tests = [suite for suite in declared if suite.kind == "shard" and not suite.coverage_of]
     for file in all_test_files(root):
         path = file.removeprefix("tests/")
         owner = next((suite for suite in shards_first if matches(path, suite.files)), None)
         if owner is None:
             raise ValueError(f"No suite runs {file}. Add it to `files` of a suite in tests/suites.toml.")
         selected[owner.name].append(file)
-        is_repeated = any(suite.kind == "shard" and path in suite.repeats for suite in declared)
+        is_repeated = any(path in suite.repeats for suite in with_slow_tests)
         if owner.kind == "tier" and not is_repeated and _SOAK_SWITCH.search((root / file).read_text()):
             shard = next((suite for suite in declared if matches(path, suite.extends)), None)
             if shard is None:
