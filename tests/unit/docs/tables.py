@@ -1,4 +1,4 @@
-"""The tables in docs/language.md that are made from the code.
+"""Generates the tables of the language reference (docs/reference/language) from the code.
 
 `python -m tests.unit.docs.tables` writes them anew; test_language.py checks that they are current.
 """
@@ -18,7 +18,9 @@ from workflow.level2.types import SHAPES
 from workflow.steps.base import StepType
 from workflow.steps.registry import LEVEL1
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "language.md"
+DOCS: Final = Path(__file__).parents[3] / "docs"
+REFERENCE: Final = DOCS / "reference" / "language"
+PAGES: Final = (DOCS / "language.md", *sorted(REFERENCE.glob("*.md")))
 _REGION: Final = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", re.DOTALL)
 _KINDS_IN_SHORT: Final = {"duration": "a duration", "expression": "an expression"}
 
@@ -28,20 +30,20 @@ def _cell(text: str) -> str:
 
 
 def functions() -> str:
-    """Name, arguments, meaning of each function of level 2."""
+    """Return the table of the functions of language version 2."""
     lines = ["| function | arguments | gives |", "| --- | --- | --- |"]
     for name, arguments, gives in described_functions():
-        more = " ([links](features/links.md))" if name == "link" else ""
+        more = " ([links](../../features/links.md))" if name == "link" else ""
         lines.append(f"| `{name}` | {f'`{arguments}`' if arguments else 'none'} | {_cell(gives)}{more} |")
     return "\n".join(lines) + "\n"
 
 
 def fields() -> str:
-    """What every type of level 2 is for, and its fields, group by group."""
+    """Return a table for each group of step types of language version 2."""
     parts = []
     for group, entries in GROUPS.items():
         lines = [
-            f"### {group}",
+            f"## {group}",
             "| type | does | fields (**bold**: required) | ports |",
             "| --- | --- | --- | --- |",
         ]
@@ -75,7 +77,7 @@ def _field(type_name: str, field: DataField, shape: Shape) -> str:
 
 
 def level1() -> str:
-    """What every type of level 1 does, and its fields."""
+    """Return the table of the step types of language version 1."""
     lines = ["| type | does | fields (**bold**: required) | effect |", "| --- | --- | --- | --- |"]
     for name, step_type in LEVEL1.items():
         does = _cell(ENTRIES[name].at(1).does)
@@ -100,4 +102,5 @@ def renewed(text: str) -> str:
 
 
 if __name__ == "__main__":
-    DOCUMENT.write_text(renewed(DOCUMENT.read_text()))
+    for page in PAGES:
+        page.write_text(renewed(page.read_text()))

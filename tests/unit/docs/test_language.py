@@ -1,4 +1,4 @@
-"""docs/language.md is complete and current, and what it, the how-to guides and the pages of features show runs."""
+"""The language reference is complete and current, and its examples and those of the guides run."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from node.caller import Caller, acting_as
 from tests.level2_rig import level2, output
-from tests.unit.docs.tables import DOCUMENT, TABLES, renewed
+from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
 from workflow import codec
 from workflow.errors import WorkflowError
 from workflow.execute import run_local
@@ -25,7 +25,7 @@ from workflow.steps.base import StepType
 from workflow.steps.registry import LEVEL1
 from workflow.values import from_json, to_json
 
-TEXT = DOCUMENT.read_text()
+TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = {
     name: StepType(name, (), effect, lambda *_: None, needs_data=False)
     for name, effect in (("charge_card", "write"), ("count_tables", "read"))
@@ -45,10 +45,8 @@ class Snippet:
     payload: Any
 
 
-GUIDES = [
-    page for folder in ("how-to", "features") for page in sorted((DOCUMENT.parent / folder).glob("*.md"))
-]
-TEXTS = [page.read_text() for page in (DOCUMENT, *GUIDES)]
+GUIDES = [page for folder in ("how-to", "features") for page in sorted((DOCS / folder).glob("*.md"))]
+TEXTS = [page.read_text() for page in (*PAGES, *GUIDES)]
 SNIPPETS = [
     Snippet(kind, marker, read_source(block, form).value)
     for text in TEXTS
@@ -70,13 +68,19 @@ def test_every_json_block_that_is_a_workflow_is_marked() -> None:
     assert len(workflows) == len(SNIPPETS) > 12
 
 
+def test_the_overview_links_to_every_page() -> None:
+    overview, *pages = PAGES
+    linked = re.findall(r"\]\(reference/language/([\w-]+\.md)\)", overview.read_text())
+    assert set(linked) == {page.name for page in pages}
+
+
 def test_the_tables_are_current() -> None:
     assert set(re.findall(r"<!-- table: (\w+) -->", TEXT)) == set(TABLES)
     assert renewed(TEXT) == TEXT, "run: python -m tests.unit.docs.tables"
 
 
 def test_the_result_of_every_type_is_described() -> None:
-    results = TEXT.partition("### Results")[2].partition("\n## ")[0]
+    results = (REFERENCE / "step-types.md").read_text().partition("\n## Results")[2].partition("\n## ")[0]
     assert {name for name in SHAPES if f"`{name}`" not in results} == set()
 
 

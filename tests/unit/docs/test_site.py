@@ -38,9 +38,10 @@ def test_the_site_loads_nothing_from_other_hosts(site: Path) -> None:
 
 def test_pages_are_read_as_on_github(site: Path) -> None:
     """Lists and tables without an empty line before them, lists in lists, anchors, and links out of docs/."""
-    language = (site / "language.html").read_text()
-    assert '<h3 id="step-types-of-level-2' not in language
-    assert '<h2 id="step-types-of-level-2"' in language
+    pages = [site / "language.html", *sorted((site / "reference" / "language").glob("*.html"))]
+    language = "\n".join(path.read_text() for path in pages)
+    assert '<h3 id="version-1-step-types' not in language
+    assert '<h2 id="version-1-step-types"' in language
     assert not re.search(r"<p>[^<]*\n(?:- |\| )", language)
     assert "<!-- runs" not in language
     assert "an array of {when, output_path, is_default}" in language

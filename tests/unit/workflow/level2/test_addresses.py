@@ -38,7 +38,7 @@ def asked(url: str, /, client: str | None = None, **inputs: Any) -> str:
 
 DOCUMENTED = re.findall(
     r"^\| `(\S*{{.*?)` \| `({.*?})` \| `(https?://\S+)`",
-    (ROOT / "docs/language.md").read_text(),
+    (ROOT / "docs/reference/language/http-requests.md").read_text(),
     re.MULTILINE,
 )
 
