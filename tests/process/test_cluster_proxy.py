@@ -40,7 +40,7 @@ ECHO = {
     "nodes": [{"id": "echo", "type": "expression", "data": {"expression": "inputs.text"}}],
     "edges": [],
 }
-OPERATIONS = ROOT / "docs" / "operations.md"
+PROXY_PAGE = ROOT / "docs" / "operations" / "reverse-proxy.md"
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +110,7 @@ def test_a_page_of_another_site_is_refused_and_told_the_option(page: Page) -> No
     assert "`--public-url https://evil.example`" in problem["what_to_do"]
 
 
-# ---- the lines of docs/operations.md --------------------------------------------------------------------------
+# ---- the lines of docs/operations/reverse-proxy.md ------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
@@ -121,7 +121,7 @@ def documented(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Nginx
         public = f"https://127.0.0.1:{proxy.port}"
         with node(folder / "node", "--api-tls", "--slots", "1", "--public-url", public) as found:
             security = found.data_dir / "security"
-            [lines] = re.findall(r"```nginx\n(.*?)```", OPERATIONS.read_text(), re.DOTALL)
+            [lines] = re.findall(r"```nginx\n(.*?)```", PROXY_PAGE.read_text(), re.DOTALL)
             for written, here in {
                 "server hosta.example.org:7410;": f"server {found.address.removeprefix('https://')};",
                 "server hostb.example.org:7410;": "",

@@ -26,7 +26,13 @@ from tests.unit.docs.limits import (
 
 ROOT: Final = Path(__file__).parents[3]
 LIMITS: Final = DOCUMENT.read_text()
-OPERATIONS: Final = (ROOT / "docs" / "operations.md").read_text()
+OPERATIONS: Final = "\n".join(
+    page.read_text()
+    for page in (
+        ROOT / "docs" / "get-started" / "first-cluster.md",
+        *sorted((ROOT / "docs" / "operations").glob("*.md")),
+    )
+)
 FAILURES: Final = (ROOT / "docs" / "failures.md").read_text()
 TEXTS: Final = {
     str(page.relative_to(ROOT)): page.read_text()
