@@ -1,7 +1,7 @@
 # The documentation site: `make docs` writes it to build/site, where index.html opens without a server.
 # It is built from the pages in docs/ as they are; docs/hooks.py has what MkDocs needs beside them.
 site_name: Thaiyyal Node
-site_description: Runs workflows on a cluster that loses nothing when machines die, with nothing else to install.
+site_description: A durable workflow engine with a visual editor, which runs as one program with no database or broker.
 docs_dir: docs
 site_dir: build/site
 exclude_docs: hooks.py
@@ -12,6 +12,7 @@ nav: # An entry without a title uses the first heading of its page.
   - Get started:
       - tutorial.md
       - installing.md
+      - get-started/first-cluster.md
       - examples.md
   - Guides:
       - how-to/README.md
@@ -47,11 +48,28 @@ nav: # An entry without a title uses the first heading of its page.
   - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
   - Packages: [packages/README.md] # and the README of each, by docs/hooks.py
   - Concepts:
+      - concepts/executions.md
+      - concepts/guarantees.md
+      - concepts/versions.md
+      - concepts/tenants.md
       - failures.md
       - scaling.md
       - comparison.md
+      - concepts/glossary.md
   - Operations:
       - operations.md
+      - operations/production-checklist.md
+      - operations/high-availability.md
+      - operations/sizing.md
+      - operations/networking.md
+      - operations/reverse-proxy.md
+      - operations/systemd.md
+      - operations/adding-nodes.md
+      - operations/removing-nodes.md
+      - operations/upgrades.md
+      - operations/backpressure.md
+      - operations/clocks.md
+      - operations/data-directory.md
       - observability.md
       - runbooks.md
       - regions.md
@@ -69,7 +87,30 @@ nav: # An entry without a title uses the first heading of its page.
       - asvs.md
       - reporting.md
   - Reference:
-      - language.md
+      - Workflow language:
+          - language.md
+          - reference/language/workflow-definition.md
+          - reference/language/execution-order.md
+          - reference/language/expressions.md
+          - reference/language/functions.md
+          - reference/language/step-types.md
+          - reference/language/error-handling.md
+          - reference/language/loops.md
+          - reference/language/waits.md
+          - reference/language/shared-state.md
+          - reference/language/http-requests.md
+          - reference/language/parse-and-format.md
+          - reference/language/analytics-step.md
+          - reference/language/facts.md
+          - reference/language/policies.md
+          - reference/language/retries.md
+          - reference/language/concurrency.md
+          - reference/language/placement.md
+          - reference/language/hedging.md
+          - reference/language/data-classes.md
+          - reference/language/python-steps.md
+          - reference/language/package-steps.md
+          - reference/language/version-1.md
       - cli.md
       - api.md
       - openapi.md
