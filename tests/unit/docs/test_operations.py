@@ -12,11 +12,11 @@ import click
 import pytest
 
 from cli.main import commands
+from tests.unit.docs.limit_constants import CONSTANTS
 from tests.unit.docs.limits import (
     CLASSES,
-    CONSTANTS,
-    DOCUMENT,
     KNOBS,
+    PAGES,
     grouped,
     renewed,
     rows,
@@ -25,7 +25,7 @@ from tests.unit.docs.limits import (
 )
 
 ROOT: Final = Path(__file__).parents[3]
-LIMITS: Final = DOCUMENT.read_text()
+LIMITS: Final = "\n".join(page.read_text() for page in PAGES)
 OPERATIONS: Final = "\n".join(
     page.read_text()
     for page in (
@@ -73,7 +73,8 @@ def shown_commands(text: str) -> list[str]:
 
 def test_the_tables_of_limits_are_current() -> None:
     named = re.findall(r"<!-- limits: (\w+) -->", LIMITS)
-    assert sorted(named) == sorted([*CLASSES, "constants"])
+    assert CLASSES.keys().isdisjoint(CONSTANTS)
+    assert sorted(named) == sorted([*CLASSES, *CONSTANTS])
     assert renewed(LIMITS) == LIMITS, "run: python -m tests.unit.docs.limits"
 
 
@@ -120,6 +121,9 @@ def test_defaults_are_written_as_people_write_them() -> None:
     assert written("members_max", 2_000) == "2,000"
     assert written("stream_probe", True) == "on"
     assert written("per_s_bytes_per_s_max", 2 << 20) == "2 MiB per s"
+    assert written("disk_bytes", 20 * 10**9) == "20 GB"
+    assert written("LOGINS_PER_S_MAX", 10.0) == "10"
+    assert written("drill_s_min", 10.0) == "10 s"
 
 
 def test_every_default_that_the_prose_names_is_the_codes() -> None:
@@ -132,7 +136,7 @@ def test_every_default_that_the_prose_names_is_the_codes() -> None:
 
 
 def test_constants_have_a_word_each() -> None:
-    assert all(about for _, _, about in CONSTANTS)
+    assert all(about for constants in CONSTANTS.values() for _, _, about in constants)
 
 
 # ---- what is named exists ---------------------------------------------------------------------------------------
