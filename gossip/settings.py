@@ -20,83 +20,91 @@ class Settings:
 
     # Failure detection (SWIM, section 3; Lifeguard, section IV).
     probe_period_s: float = 0.5
-    """One direct probe each period, times (awareness score + 1)."""
+    """Interval between direct probes, multiplied by the local health (awareness) score plus one."""
     probe_timeout_s: float = 0.2
-    """Wait for the direct ack; also a relay's wait before its nack. Not scaled by awareness. Two of them
-    fit into a period, so that a nack arrives before the prober needs it."""
+    """Time that a prober or relay waits for an ack, regardless of local health. Two timeouts fit in one period, so
+    nacks arrive in time."""
     phase_s: float | None = None
-    """A time at which a period begins, for a process that does its other chores then; None: whenever the last ended."""
+    """Reference time that aligns probe periods with the process's other periodic work. If unset, each period starts
+    when the previous one ends."""
     rest_periods: int = 1
-    """While nobody is suspected and no news is spread, one period in so many has a probe. For an owner that learns of
-    deaths by other means as well, and says `doubt` then."""
+    """Probe periods per probe while there are no suspects or updates. Raise it only if failures are also detected
+    otherwise and reported through `doubt`."""
     indirect_probes: int = 3
-    """k of SWIM: relays asked after a direct probe failed."""
+    """Number of members asked to probe a target after a direct probe fails (k in SWIM)."""
     stream_probe: bool = True
-    """Ask over the stream as well when the direct probe failed; off only to compare with the formula."""
+    """Enables an extra probe over a reliable stream after a direct probe fails. Disable it only for comparisons with
+    the formula."""
     awareness_max: int = 8
-    """Scores are 0..awareness_max-1; 1 switches local health off."""
+    """Number of local health scores, counted from 0; a higher score slows down probing. 1 disables local health
+    awareness."""
     stall_s: float = 0.2
-    """A tick this late means that we slept, not the others: all deadlines move by the delay."""
+    """Timer delay that indicates that this process was paused, not its peers. All deadlines are then extended by the
+    delay."""
 
     # Members that stand elsewhere (`distance.py`): their probes wait longer by the way there and back.
     way_unknown_s: float = 0.4
-    """Taken for the way to a place from which no probe was answered yet: around the earth."""
+    """Round-trip time assumed for a region until it has answered a probe, enough to circle the earth."""
     way_s_max: float = 3.0
-    """No probe waits longer for the way, whatever was measured; a later answer is not measured."""
+    """Maximum round-trip allowance added to a probe's timeout, whatever was measured. Later responses are not
+    measured."""
 
     # Suspicion. With 5 x 0.5 s a killed member of 5 is dead within 3 to 5 s, one of 100 within 10 s.
     suspicion_mult: int = 5
-    """Times log10(members) and the probe period: how long a suspect may defend itself. memberlist has 4."""
+    """Multiplied by log10(members) and the probe period, gives the minimum time that a suspect has to refute a
+    suspicion. memberlist uses 4."""
     suspicion_confirmations: int = 2
-    """k: further accusers after which the minimum holds. memberlist's value; with mult - 2 = 3 a cluster of
-    5 needs everybody's accusation, and one that is late or lost costs seconds (2 % of crashes took over 5 s)."""
+    """Confirmations that reduce the suspicion timeout to its minimum, as in memberlist. With 3, five members must all
+    agree, and one lost message costs seconds."""
     suspicion_max_mult: int = 6
-    """Maximum over minimum of the suspicion timeout; 1 switches confirmations off."""
+    """Ratio of the maximum to the minimum suspicion timeout; 1 disables confirmations."""
 
     # Dissemination.
     retransmit_mult: int = 4
-    """Times log10(members): sends of one update. memberlist's value."""
+    """Multiplied by log10(members), gives the number of times that an update is sent. The default is memberlist's."""
     retransmit_min: int = 12
-    """Floor of the sends per update. With memberlist's 4 for up to 9 members gossip alone misses some of
-    them, and at heavy loss a refutation that is missed buries the living (figures in docs/gossip.md)."""
+    """Minimum times that an update is sent. With memberlist's 4, small clusters miss refutations under heavy loss and
+    declare live members dead."""
     gossip_period_s: float = 0.1
-    """Between two rounds; memberlist's 0.2 s halved, so that news need half the time."""
+    """Interval between gossip rounds. It is half of memberlist's 0.2 s, so updates spread twice as fast."""
     gossip_fanout: int = 3
-    """Members told in a round. memberlist's value."""
+    """Number of members that receive updates in each gossip round. The default is memberlist's."""
     gossip_to_dead_s: float = 30.0
-    """The dead are gossiped to this long, so that one held dead by mistake hears of it and refutes."""
+    """Time for which dead members still receive gossip, so that one declared dead by mistake can refute it."""
     exchange_period_s: float = 5.0
-    """Anti-entropy by stream, stretched above `exchange_large_from` members. Two tables that are equal
-    compare a digest and send nothing more."""
+    """Interval between full state exchanges (anti-entropy), extended above `exchange_large_from` members. Identical
+    member tables exchange only a digest."""
     rest_exchanges: int = 1
-    """Once the table has stayed the same for so many periods of exchange, only one in so many has an exchange. News, or
-    an exchange that fails, ends that."""
+    """After this many periods without a change, only one period in this many has a state exchange. An update or failed
+    exchange resets this."""
     exchange_large_from: int = 32
-    """Up to here every member exchanges each period; memberlist's value."""
+    """Cluster size above which the interval between state exchanges grows. The default is memberlist's."""
 
     # Rejoin after a partition, and the memory of the gone.
     rejoin_period_s: float = 5.0
-    """How often a dead member or a seed may be called. Scaled by dead/live: the whole cluster makes about
-    one call per dead member and period, however big it is."""
+    """Interval between attempts to contact dead members or seeds. The whole cluster makes about one attempt per dead
+    member and interval."""
     tombstone_s: float = 7200.0
-    """How long the dead and the left are remembered: late gossip cannot raise them meanwhile, and the dead
-    are called again. Hours, because partitions last minutes to hours."""
+    """Retention of dead and departed members, so that stale gossip cannot revive them. Dead ones are still contacted,
+    as partitions can last hours."""
 
     # Bounds.
     datagram_bytes_max: int = 1400
-    """Whole sealed datagram; fits an Ethernet frame with IP, UDP and a tunnel's header. Longer: dropped."""
+    """Maximum size of an encrypted datagram, which fits an Ethernet frame with IP, UDP and tunnel headers. Larger
+    datagrams are dropped."""
     meta_bytes_max: int = 512
-    """Metadata of one member, encoded. Longer: refused."""
+    """Maximum encoded size of one member's metadata. Larger metadata is rejected."""
     members_max: int = 16_384
-    """Members in the table, tombstones included. When full, unknown members are refused and counted."""
+    """Maximum entries in the member table, including tombstones. Further members are rejected and counted."""
     tombstones_max: int = 4_096
-    """Remembered dead and left members. When full, the oldest is forgotten."""
+    """Maximum dead and departed members that are remembered. The oldest is forgotten."""
     broadcasts_max: int = 4_096
-    """Updates waiting to be spread. When full, the one sent most often is dropped; exchanges repair it."""
+    """Maximum updates waiting to be gossiped. Beyond it, the most often sent update is dropped, and state exchanges
+    repair the gap."""
     relays_max: int = 1_024
-    """Indirect probes under way for others. When full, refused: the asker misses a nack."""
+    """Maximum concurrent indirect probes on behalf of other members. Further requests are dropped without a nack."""
     exchanges_max: int = 64
-    """Streams asked for and not yet answered. When full, no new exchange is started."""
+    """Maximum state exchanges awaiting a response. No further exchange starts until one ends."""
 
     def in_phase(self, at: float, periods: int) -> float:
         """The nearest moment that is a multiple of so many periods from the phase, if there is one."""

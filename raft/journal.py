@@ -64,11 +64,17 @@ _ADVICE = (
 class JournalSettings:
     """Sizes of a journal. All may change between two starts."""
 
-    segment_bytes: int = 64 << 20  # a file; compaction drops whole ones
-    reserve_bytes: int = 1 << 20  # of the preallocated space, kept for votes, no-ops and membership
-    cache_bytes_max: int = 1 << 20  # newest entries in memory; the log has a longer tail of its own
-    open_segments_max: int = 64  # file descriptors; the oldest segment is closed and opened again for a read
-    retry_space_after_s: float = 0.5  # a full disk is asked again no sooner
+    segment_bytes: int = 64 << 20
+    """Size of one journal segment file. Compaction deletes whole segments."""
+    reserve_bytes: int = 1 << 20
+    """Preallocated space reserved for votes, no-op entries and membership changes when the disk is full."""
+    cache_bytes_max: int = 1 << 20
+    """Maximum size of the newest entries that the journal caches in memory. Raft has its own, larger cache
+    (`tail_bytes_max`)."""
+    open_segments_max: int = 64
+    """Maximum open segment files. The oldest is closed, and reopened when it is read."""
+    retry_space_after_s: float = 0.5
+    """Minimum interval between attempts to allocate space on a full disk."""
 
     def __post_init__(self) -> None:
         """Raises ValueError for sizes that cannot work."""

@@ -12,83 +12,95 @@ class Settings:
     """Numbers of one voter. Timeouts should be alike on all members; the others are local choices."""
 
     election_timeout_min_s: float = 0.45
-    """Shortest wait without a leader's word before asking for an election; also how long a follower that
-    hears a leader refuses its vote to others."""
+    """Minimum time without leader contact before a follower starts an election. Within this time, it also refuses to
+    vote for others."""
     election_timeout_max_s: float = 0.9
-    """Longest such wait, and how long a leader without a majority goes on calling itself leader."""
+    """Maximum time without leader contact before an election. A leader that reaches no majority for this long steps
+    down."""
     heartbeat_interval_s: float = 0.15
-    """A third of the shortest election timeout: two heartbeats may be lost without an election."""
+    """Interval between leader heartbeats. It is a third of the minimum election timeout, so two may be lost without an
+    election."""
     rest_after_beats: int = 7
-    """So many heartbeats after the last entry, a second, a group begins to rest: see `rest_interval_s`."""
+    """Heartbeats without a new entry, about one second, after which the group becomes idle and sends heartbeats less
+    often."""
     phase_s: float = 0.0
-    """A time at which a resting leader would beat, for a process that does its other chores then."""
+    """Reference time for an idle leader's heartbeats, which aligns them with the process's other periodic work."""
     link_closed_timeout_s: float = 0.08
-    """After the link from the leader closed (its process died), pre-vote within this time instead."""
+    """Maximum delay before a pre-vote when the leader's connection closes, as in a crash. Replaces the election
+    timeout."""
     is_reluctant: bool = False
-    """This member would rather not lead: it stands for election when the others have had their chance, or when they
-    cannot win for lack of entries that it has."""
+    """Makes this member avoid leadership. It campaigns only after the others have had their chance, or if they lack
+    entries that it has."""
     commit_notice_s: float = 0.02
-    """A quiet leader tells followers of a new commit index after this; a busy one does so with the next
-    entries."""
+    """Delay before a leader with no new entries sends followers the new commit index. A busy leader sends it with the
+    next entries."""
 
     entry_bytes_max: int = 1024 * 1024
-    """Commands of one entry together. Bounds the time one apply and one frame take."""
+    """Maximum total size of the commands in one entry, which limits the time to send and apply it. A larger command is
+    rejected."""
     commands_per_entry_max: int = 4096
-    """Commands sharing one entry. 1 gives every command its own."""
+    """Maximum commands batched into one log entry; 1 disables batching."""
     append_bytes_max: int = 1024 * 1024
-    """Payload of one Append message; one entry is sent even if it is larger."""
+    """Maximum payload of one Append message. A single larger entry is still sent."""
     append_entries_max: int = 4096
-    """Entries of one Append message: bounds the time to encode it when entries are tiny."""
+    """Maximum entries in one Append message, which limits the encoding time when entries are tiny."""
     inflight_bytes_max: int = 8 * 1024 * 1024
-    """Unacknowledged payload per follower: covers 60 MB/s at 100 ms."""
+    """Maximum unacknowledged payload per follower, enough for 60 MB/s at a 100 ms round trip. Further entries wait."""
     inflight_messages_max: int = 256
-    """Unacknowledged Append messages per follower: bounds their bookkeeping when entries are tiny."""
+    """Maximum unacknowledged Append messages per follower, which limits bookkeeping when entries are tiny. Further
+    entries wait."""
     uncommitted_bytes_max: int = 32 * 1024 * 1024
-    """Payload in the leader's log above the commit index; more is refused (`Overloaded`)."""
+    """Maximum uncommitted payload in the leader's log. Further commands wait in the proposal queue."""
     proposals_bytes_max: int = 16 * 1024 * 1024
-    """Commands waiting for their entry; more is refused (`Overloaded`)."""
+    """Maximum total size of the commands waiting to be appended to the log. Further commands are rejected with
+    `Overloaded`."""
     proposals_max: int = 65536
-    """The same in number: each is a future that somebody awaits."""
+    """Maximum commands waiting to be appended to the log, each with a waiting caller. Further commands are rejected
+    with `Overloaded`."""
     reads_max: int = 65536
-    """Reads waiting for their round; more is refused (`Overloaded`)."""
+    """Maximum reads waiting for the leader's confirmation. Further reads are rejected with `Overloaded`."""
     read_rounds_max: int = 32
-    """Rounds of reads under way at once, when members stand far apart: one waits a 32nd of a round trip for its own."""
+    """Maximum concurrent read confirmation rounds between distant members. By default, a read waits 1/32 of a round
+    trip for its round."""
     round_trip_s_max: float = 1.0
-    """What the owner says of the distance counts up to this: timeouts that grow with it stay short."""
+    """Cap on the round-trip time used to extend timeouts between distant members, so that those timeouts stay short."""
     far_majority_s: float = 3.0
-    """How long a leader without a majority goes on calling itself leader, when members stand far apart: there one lost
-    packet holds up a connection for longer than an election timeout, and the next leader would fare no better."""
+    """Time without a majority before a leader of distant members steps down. There, one lost packet can stall any
+    leader beyond an election timeout."""
     tail_bytes_max: int = 16 * 1024 * 1024
-    """Applied entries kept in memory for followers a little behind; older ones are read from the journal."""
+    """Maximum size of applied entries cached in memory for slightly lagging followers. Older entries are read from the
+    journal."""
 
     snapshot_log_bytes: int = 256 * 1024 * 1024
-    """Journal payload since the last snapshot that makes the next one due."""
+    """Size of the log written since the last snapshot that triggers a new snapshot."""
     snapshot_log_entries: int = 500_000
-    """The same in entries: many tiny ones make a restart long, too."""
+    """Number of entries since the last snapshot that triggers a new one, because many tiny entries also slow down a
+    restart."""
     snapshot_chunk_bytes: int = 256 * 1024
-    """Bytes per message of a snapshot on its way to a follower."""
+    """Size of the chunks in which a snapshot is sent to a follower."""
     snapshot_window_chunks: int = 4
-    """Chunks under way at once; with the chunk size it bounds memory per receiver."""
+    """Maximum snapshot chunks in flight to one follower. Together with the chunk size, it limits memory use per
+    follower."""
     snapshot_bytes_per_s_max: float = 100e6
-    """All snapshots sent by one leader together, so that they do not crowd out commands."""
+    """Maximum total rate at which a leader sends snapshots, so that they do not crowd out commands."""
     snapshot_retry_s: float = 1.0
-    """A snapshot transfer without progress asks again where the follower stands."""
+    """Time without progress in a snapshot transfer after which the leader asks the follower where to resume."""
     transfer_timeout_s: float = 1.0
-    """A leadership transfer not done by then is given up, and proposals are taken again."""
+    """Time limit for a leadership transfer. The leader then abandons the transfer and accepts proposals again."""
     learner_lag_entries_max: int = 1000
-    """A learner within this of the leader's last entry may be promoted."""
+    """Maximum entries that a learner may lag behind the leader and still be promoted to voter."""
 
     frame_bytes_max: int = 4 * 1024 * 1024
-    """Largest frame taken from a peer."""
+    """Frame size limit assumed for peers. Batches of outgoing Raft messages are split at half this size."""
     apply_slice_s: float = 0.005
-    """Time spent applying entries before the event loop gets its turn."""
+    """Time spent applying entries before yielding to the event loop."""
     apply_bytes_max: int = 4 * 1024 * 1024
-    """Payload taken from the log at once for applying."""
+    """Maximum payload read from the log at once to be applied."""
     read_timeout_s: float = 2.0
-    """A read not confirmed by then fails (`Unavailable`)."""
+    """Time limit for the leader to confirm a read. The read then fails with `Unavailable`."""
     stall_s: float = 0.2
-    """A timer this late means this process stood still: what waits in the sockets is read before time is
-    judged."""
+    """Timer delay that indicates that this process was paused. Pending messages are then read before any timeout takes
+    effect."""
 
     @property
     def rest_timeout_min_s(self) -> float:

@@ -45,19 +45,30 @@ _REASON_NEEDED: Final = b", reason needed]"  # the end of such a mask
 class RetrySettings:
     """When the client repeats a call. Repeats end at whichever bound comes first."""
 
-    attempts_max: int = 8  # with these delays some 6 s, which outlasts an election; 1: nothing is repeated
-    delay_first_s: float = 0.1  # before the first repetition, with full jitter; doubles up to delay_max_s
-    delay_max_s: float = 5.0  # an overloaded cluster is asked this rarely at the most
-    total_max_s: float = 60.0  # from the first attempt on; a caller waits no longer for nothing
-    connect_timeout_s: float = 3.0  # a node that is up answers a connection at once
-    answer_timeout_s: float = 30.0  # beyond the time that the call itself waits
-    rest_s: float = 5.0  # an address that failed is not asked so long, while another may answer
-    at_once_max: int = 256  # starts and signals under way at once; fewer after a 429
-    elsewhere: bool = (
-        True  # go to the region that a node names which is cut off; THAIYYAL_ELSEWHERE=0 says no, too
-    )
-    home_s: float = 5.0  # while it is there, it looks so often whether its own nodes take changes again
-    late_s: float = 1.5  # with regions, a host that owes an answer for so long is asked whether it is there
+    attempts_max: int = 8
+    """Maximum attempts per call; 1 disables retries. With the default delays, retries last about 6 s, which outlasts an
+    election."""
+    delay_first_s: float = 0.1
+    """Upper bound of the random delay before the first retry (full jitter). Doubles up to `delay_max_s`."""
+    delay_max_s: float = 5.0
+    """Maximum backoff delay between retries, for example while the cluster is overloaded."""
+    total_max_s: float = 60.0
+    """Time after the first attempt, beyond the call's own wait, at which the client stops retrying."""
+    connect_timeout_s: float = 3.0
+    """Time limit for connecting to a node. It is short because a running node accepts connections immediately."""
+    answer_timeout_s: float = 30.0
+    """Time limit for a response, in addition to the time that the call asks to wait."""
+    rest_s: float = 5.0
+    """Time for which a failed address is skipped while another address may respond."""
+    at_once_max: int = 256
+    """Maximum concurrent starts and signals; further ones wait. The client lowers the limit after an HTTP 429."""
+    elsewhere: bool = True
+    """Fails over to the region that a cut-off node suggests. `THAIYYAL_ELSEWHERE=0` also disables this."""
+    home_s: float = 5.0
+    """Interval at which a client that has failed over checks whether its own nodes accept writes again."""
+    late_s: float = 1.5
+    """Response delay after which the client checks whether the host is still reachable. Applies only to multi-region
+    clusters."""
 
 
 AfterHold = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]

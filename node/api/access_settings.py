@@ -14,24 +14,31 @@ from node.rights.permissions import ROLES
 class AccessSettings:
     """Without any of them: a login for everybody, TLS where the port is not on loopback."""
 
-    open: bool = False  # no login: whoever reaches the API may do everything; on loopback only
-    insecure: bool = False  # plain HTTP where others can listen; for a proxy that speaks TLS before it
-    tls: bool = False  # also on loopback
-    tls_cert: Path | None = None  # a certificate with its chain instead of one of the cluster's CA
-    tls_key: Path | None = None  # of `tls_cert`, unencrypted
-    client_ca: Path | None = (
-        None  # who shows a certificate of it is let in: CN is the name, O the tenant, OU the role
-    )
-    oidc_issuer: str | None = None  # https://…, as in the tokens' `iss`
-    oidc_audience: str | None = None  # as in the tokens' `aud`
-    oidc_claim: str = "groups"  # what of a token is compared with the grants
-    oidc_grants: tuple[str, ...] = ()  # VALUE=ROLE or VALUE=ROLE@TENANT
-    oidc_client_id: str | None = (
-        None  # of this cluster at the issuer: people log in by it, and tokens for it count
-    )
-    oidc_client_secret_file: Path | None = (
-        None  # where the issuer has given the client a secret; read at each use
-    )
+    open: bool = False
+    """Disables authentication, so anyone who reaches the API has full access. Allowed only on a loopback address."""
+    insecure: bool = False
+    """Serves plain HTTP even on a non-loopback address, for use behind a proxy that terminates TLS."""
+    tls: bool = False
+    """Enables TLS on a loopback address too. Other addresses use TLS by default."""
+    tls_cert: Path | None = None
+    """File with the API's certificate and chain, used instead of a certificate from the cluster's CA."""
+    tls_key: Path | None = None
+    """File with the unencrypted private key for `tls_cert`."""
+    client_ca: Path | None = None
+    """CA whose client certificates are accepted as logins. CN is the name, O the tenant and OU the role."""
+    oidc_issuer: str | None = None
+    """HTTPS URL of the OIDC issuer for SSO, as it appears in the tokens' `iss` claim."""
+    oidc_audience: str | None = None
+    """Audience that OIDC tokens must have in their `aud` claim."""
+    oidc_claim: str = "groups"
+    """Token claim whose values are matched against `oidc_grants`."""
+    oidc_grants: tuple[str, ...] = ()
+    """Mappings from claim values to roles, as VALUE=ROLE or VALUE=ROLE@TENANT."""
+    oidc_client_id: str | None = None
+    """The cluster's client ID at the issuer. Users log in through this client, and tokens issued for it are
+    accepted."""
+    oidc_client_secret_file: Path | None = None
+    """File with the OIDC client secret, if the issuer assigned one. The file is read on each use."""
 
     def check(self, host: str) -> None:
         """Raises ValueError where they contradict each other, or the address that the API listens on."""

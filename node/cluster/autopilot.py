@@ -43,42 +43,49 @@ class AutopilotSettings:
     """The leader's count."""
 
     voters: int = 3
-    """3 survive the loss of one, 5 of two, 7 of three; more only make each commit slower."""
+    """Target number of voters: 3 tolerate one failure, 5 two and 7 three. More would only slow down commits."""
     interval_s: float = 1.0
-    """Between two looks: well below what it waits for (10 s and more). Five times as long at rest, when all is well."""
+    """Interval between autopilot checks, well below the delays that it measures. Five times as long in an idle, healthy
+    cluster."""
     stable_s: float = 10.0
-    """A learner that was ready for so long may vote."""
+    """Time that a learner must stay ready before it is promoted to voter. Doubles each time it stops being ready."""
     first_stable_s: float = 2.0
-    """The same while fewer than three vote, for one that never fell back: no loss is survived, so it is urgent."""
+    """Replaces `stable_s` for a learner without setbacks while there are fewer than three voters, because no failure is
+    tolerated yet."""
     replace_after_s: float = 300.0
-    """A restart, also of a machine, takes less; a voter that is away longer is replaced."""
+    """Time that a voter may be down before it is replaced. The default allows for a reboot."""
     lag_entries_max: int = 1000
-    """What the log itself demands of a learner that is to vote."""
+    """Maximum log entries that a node may lag and still count as caught up. Matches Raft's limit for promoting a
+    learner."""
     lag_s: float = 1.0
-    """Under load more entries than that are under way; who has what was committed so long ago keeps up, too."""
+    """A node also counts as caught up if it has everything committed this long ago, because load can exceed
+    `lag_entries_max`."""
     even_after_s: float = 15.0
-    """How long an even number may last that cannot be completed: longer than `stable_s`, so that a node that
-    stumbled once is waited for."""
+    """Time for which an even number of voters is tolerated before one is removed. Exceeds `stable_s`, so that a briefly
+    failing learner is awaited."""
     warm_after_s: float = 30.0
-    """A voter away for so long gets an heir that learns meanwhile, or sooner if it is replaced sooner; a learner away
-    for so long is dropped."""
+    """Downtime after which a voter's replacement starts catching up (or `replace_after_s`, if shorter). A learner that
+    is down this long is removed."""
     settle_s: float = 3.0
-    """A voter that is to go anyway counts as dead only then, and a learner as away: a new leader has heard of nobody
-    at first, and the link to a new learner is still to come."""
+    """Grace period before an unreachable departing voter or new learner counts as down, because a new leader or learner
+    is not connected yet."""
     drain_patience_s: float = 120.0
-    """How long a draining voter waits for a node that is catching up, before the set shrinks."""
+    """Time that a draining voter waits for its replacement to catch up before the number of voters shrinks."""
     learner_patience_s: float = 300.0
-    """A learner that is not ready by then does not keep others from learning."""
+    """Time that a learner gets to become ready before another node may be added as a learner."""
     forget_falls_s: float = 600.0
-    """A learner that stayed ready for so long begins anew: earlier falls no longer make it wait longer for a vote."""
+    """Time that a learner must stay ready before its earlier setbacks no longer delay its promotion."""
     learners_max: int = 9
-    """Each one costs the leader the whole log."""
+    """Maximum learners at once, because the leader sends the whole log to each."""
     home_after_s: float = 600.0
-    """Quiet for so long, the leader returns to its home region, and votes move to where they stand better."""
+    """Time that the cluster must be stable before leadership returns to the home region and voters are rebalanced
+    across regions."""
     slow_commit_s: float = 0.5
-    """A region from which a majority of the voters is further is slow: no two places on earth are that far apart."""
+    """Round trip to a majority of the voters above which a region counts as slow. Distance alone never causes this
+    latency."""
     slow_after_s: float = 60.0
-    """A leader whose region is slow for so long hands over to one that is not: a new leader has a price, too."""
+    """Time that the leader's region must be slow before leadership moves to a faster one, since changing leaders also
+    has a cost."""
 
     def __post_init__(self) -> None:
         if self.voters not in (1, 3, 5, 7):

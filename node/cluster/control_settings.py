@@ -14,24 +14,29 @@ class ControlSettings:
 
     autopilot: AutopilotSettings = field(default_factory=AutopilotSettings)
     is_witness: bool = False
-    """This node hands leadership on whenever it is elected."""
+    """Makes this node a witness, which transfers leadership away whenever it is elected."""
     patience_s: float = 20.0
-    """How long a leader is looked for, and an answer is waited for."""
+    """Time that a cluster administration request waits for a leader and for its response."""
     view_patience_s: float = 3.0
-    """After it a view without a leader is given: it is most wanted when there is none."""
+    """Time that a cluster status request waits for a leader. The node then returns its own view, which matters most in
+    an outage."""
     action_timeout_s: float = 10.0
-    """Of one change of the log's members: an entry or two, and an election at worst."""
+    """Time limit for one Raft membership change, enough for two log entries and an election."""
     removal_wait_s: float = 5.0
-    """`remove` waits so long for the log's members to follow; the autopilot goes on after it."""
+    """Time that `remove` waits for the node to leave the Raft group. The autopilot completes the removal afterwards."""
     leave_poll_s: float = 0.5
-    """Between two questions whether a leaving node is drained: nobody waits for less."""
+    """Interval at which a leaving node checks whether it has been drained."""
     leave_patience_s: float = 8.0
-    """Of one try to be forgotten; more than `removal_wait_s`. Who is forgotten loses its links, so maybe the answer."""
+    """Time limit for one removal request by a leaving node; exceeds `removal_wait_s`. Removal disconnects the node, so
+    the response may be lost."""
     leave_drain_s: float = 300.0
-    """Tasks of a leaving node have so long to end; then they are handed to others by the rules of a lost worker."""
+    """Time that a leaving node's tasks get to finish. They are then handled like the tasks of a lost worker."""
     full_patience_s: float = 3.0
-    """A leader whose disk is full for so long hands over to a voter with room: a flush that failed once may pass."""
+    """Time that the leader's disk must stay full before leadership moves to a voter with free space. One failed flush
+    may be transient."""
     full_pause_s: float = 60.0
-    """After it has handed over: voters that fill up in turn must not move leadership all the time."""
+    """Minimum time between leadership transfers for a full disk, so that voters filling up in turn do not cause
+    constant transfers."""
     facts_interval_s: float = facts.INTERVAL_S
-    """How often a node with a log tells the leader of itself; four may be lost (`FACTS_AGE_MAX_S`)."""
+    """Interval at which a node with a replica reports its status to the leader. Four reports may be lost
+    (`FACTS_AGE_MAX_S`)."""

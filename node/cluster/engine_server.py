@@ -55,13 +55,15 @@ class ServerSettings:
     """Numbers of the leader's side."""
 
     office_wait_s: float = 2.0
-    """A node that is elected but still reads its log lets requests wait so long."""
+    """Time that requests wait while a newly elected leader applies its log. The forwarding node then retries them."""
     keep_s: float = 60.0
-    """Ids of starts and commands are remembered so long after their end."""
+    """Time for which the leader remembers the outcomes of forwarded starts and commands, to deduplicate retries."""
     kept_max: int = 200_000
-    """Of these at once: a minute at 3,300 starts a second, some 250 bytes each."""
+    """Maximum remembered start outcomes, about 250 bytes each: one minute at 3,300 starts per second. The oldest are
+    forgotten."""
     batch_workflow_bytes_max: int = 32 * 1024
-    """A start with a bigger inline workflow goes alone: compiling it would hold up the others of its batch."""
+    """Largest inline workflow whose start is batched. Larger ones are started alone, so that compiling them does not
+    delay others."""
 
 
 class _Begun(msgspec.Struct, gc=False):

@@ -108,17 +108,19 @@ class ForwardSettings:
     """Numbers of forwarding."""
 
     leader_wait_s: float = 10.0
-    """Without a leader that answers; an election takes a second or two."""
+    """Time that a forwarded request waits for a responsive leader before it fails. An election takes one or two
+    seconds."""
     call_timeout_s: float = 15.0
-    """For an answer, beyond the client's own wait: a leader whose disk stands still is not waited for longer."""
+    """Time limit for the leader's response, beyond the client's own wait. Limits the wait for a leader with a stalled
+    disk."""
     pause_s: float = 0.02
-    """Before the next attempt at the same leader; doubles up to `pause_s_max`."""
+    """Delay before a request is retried at the same leader. Doubles up to `pause_s_max`."""
     pause_s_max: float = 0.25
-    """Well below an election, so that the new leader is asked soon after it is known."""
+    """Maximum delay between retries. It is much shorter than an election, so that a new leader is tried promptly."""
     under_way_max: int = 100_000
-    """Requests of this node's clients that are carried out or wait at once; more is refused."""
+    """Maximum client requests that are running or waiting on this node. Further requests are rejected."""
     stats_timeout_s: float = 1.0
-    """For the leader's figures in `/v1/status`."""
+    """Time limit for fetching the leader's statistics for `/v1/status`."""
 
 
 class _Target(NamedTuple):

@@ -15,10 +15,15 @@ _ISSUER_CHARS_MAX: Final = 255  # as AWS has it
 class NameSettings:
     """Give all voters the same; others make no use of them. Raises ValueError."""
 
-    issuer: str = ""  # `iss` of tokens; without it the API of the node that led when they were first needed
-    life_s: float = LIFE_S_MAX  # of a token, and of a certificate
-    notice_s: float = 86_400.0  # a new key is published so long before it signs
-    key_life_s: float = 30 * 86_400.0  # then it signs so long; 0: until it is replaced by command
+    issuer: str = ""
+    """The `iss` claim of workload identity tokens. Defaults to the API URL of the leader when tokens were first
+    needed."""
+    life_s: float = LIFE_S_MAX
+    """Lifetime of a workload identity token or certificate."""
+    notice_s: float = 86_400.0
+    """Time for which a new signing key is published before it is used."""
+    key_life_s: float = 30 * 86_400.0
+    """Time for which a key signs before it is rotated; 0 means that it is rotated only manually."""
 
     def __post_init__(self) -> None:
         if self.issuer:

@@ -20,175 +20,210 @@ class Settings:
     """Numbers of one node's coordinator; the leader's count."""
 
     limits: Limits = field(default_factory=Limits)
-    """Replicated when this node leads."""
+    """Limits that this node replicates to the cluster when it becomes the leader."""
 
     executions_live_max: int = 200_000
-    """Twice the 100,000 that restart in 15 s; about 2 KiB each without their values."""
+    """Maximum live executions, about 2 KiB each without values; further starts are rejected. A restart with 100,000
+    takes 15 s."""
     tasks_queued_max: int = 500_000
-    """Ready and not handed out; a start is refused above it."""
+    """Maximum tasks that are ready and waiting for a worker. Further starts are rejected."""
     clients_waiting_min: int = 50
-    """Clients that wait for the result of their start: so many are let in although there is a queue. Above it one is
-    refused whose task would have to queue."""
+    """Number of clients waiting for a result that are admitted despite a backlog. Beyond it, such starts are rejected
+    if their task would queue."""
     executions_live_per_tenant_max: int = 200_000
-    """As the limit of the whole: a lower one keeps room for the others."""
+    """Maximum live executions per tenant; further starts are rejected. Set it below the cluster limit to reserve
+    capacity for other tenants."""
     tasks_queued_per_tenant_max: int = 500_000
-    """Likewise."""
+    """Maximum queued tasks per tenant; further starts are rejected. Set it below the cluster limit to reserve capacity
+    for other tenants."""
     state_bytes_per_tenant_max: int = 1024 * MIB
-    """As the limits of the whole: a lower one keeps room for the others."""
+    """Maximum size of a tenant's live execution values; further starts are rejected. Lower it to reserve capacity for
+    other tenants."""
     reserve_bytes: int = 256 * MIB
-    """Above `state_bytes_max`: signals may fill half of it, reports of what runs all of it (admission.py)."""
+    """Headroom above `state_bytes_max` for running executions. Signals may fill half of it, and task results all of
+    it."""
     state_bytes_max: int = 1024 * MIB
-    """Values held by live executions; they are in memory on every voter."""
+    """Maximum total size of live executions' values, which every voter holds in memory. Further starts are rejected."""
     history_waiting_max: int = 100_000
-    """Finished and not yet in history.db, some 2 KiB each with small values; a start is refused above it."""
+    """Maximum finished executions not yet written to history.db, about 2 KiB each if small. Further starts are
+    rejected."""
     inbox_commands_max: int = 100_000
-    """Requests waiting to be proposed: some 30 s of starts at the best rate measured."""
+    """Maximum requests waiting to enter the Raft log, about 30 s of starts at peak rate. Further starts are
+    rejected."""
     inbox_bytes_max: int = 256 * MIB
-    """Of those requests: they are in memory; four of the biggest commands."""
+    """Maximum memory for requests waiting to enter the Raft log, enough for four maximum-size commands. Further starts
+    are rejected."""
     value_bytes_max: int = 64 * MIB
-    """One command with all its values; the codec's own bound."""
+    """Maximum size of one command with its values, which is the codec's limit. Larger requests are rejected, and larger
+    results fail their step."""
 
     entry_bytes_max: int = 900 * 1024
-    """Of one batch: fits into one log entry (1 MiB) with its frame. A bigger one goes in parts."""
+    """Maximum size of a command batch that fits into one 1 MiB log entry. A larger batch is split into parts."""
     entry_commands_max: int = 4096
-    """Of one batch: some 60 ms of applying at the most."""
+    """Maximum commands in one batch, so that applying a batch takes at most about 60 ms."""
     proposals_max: int = 2
-    """Batches under way at once, where disk or network are slow: the next need not wait for the commit of the last."""
+    """Maximum batches in flight when the disk or network is slow, so that a batch need not wait for the previous
+    commit."""
     quick_commit_s: float = 0.005
-    """Where commits take less, one batch is under way: each costs as much as ten starts, and they are half as many."""
+    """Commit latency below which only one batch is in flight. This halves the number of batches, each as costly as ten
+    starts."""
     far_proposals_max: int = 32
-    """Batches under way at once, where each commit goes to another region: half of them are spread over the way, so
-    that none waits for a commit before its own."""
+    """Maximum batches in flight when commits cross regions. Half are spread over the round trip, so none waits for an
+    earlier commit."""
     far_bytes_max: int = 8 * MIB
-    """Of these batches together: what the log sends unanswered, and takes at once beside the parts of a big batch."""
+    """Maximum total size of in-flight batches when commits cross regions. Matches the amount that the Raft log sends
+    unacknowledged."""
     far_gap_s: float = 0.002
-    """The least time between two of these: closer ones would cost more than they gain."""
+    """Minimum interval between batches when commits cross regions. More frequent batches would cost more than they
+    gain."""
     parts_max: int = 8
-    """Parts of one big batch under way at once."""
+    """Maximum parts of one large batch that are in flight at once."""
     retry_s: float = 0.2
-    """A report or timer that could not be proposed (overloaded, disk full) is proposed again after this."""
+    """Delay before a task result or timer is proposed again after a failure, such as overload or a full disk."""
 
     flush_interval_s: float = 1.0
-    """Between flushes of the stores: what a restart has to replay."""
+    """Interval between flushes of the state to disk, which determines how much log a restart must replay."""
     flush_big_bytes_per_s: int = 2 * MIB
-    """A live execution of over 256 KiB, a long loop for one, is written whole with each flush: the next one then waits
-    until the disk had no more to write than this, up to `flush_interval_s_max`."""
+    """Target write rate for live executions over 256 KiB, which every flush rewrites in full. Flushes are delayed to
+    meet it, up to `flush_interval_s_max`."""
     flush_interval_s_max: float = 10.0
-    """What a restart has to replay at the most."""
+    """Maximum interval between flushes, which limits how much log a restart must replay."""
     flush_rows_max: int = 5_000
-    """Ended executions waiting for history.db that make a flush due at once: bounds memory at high rates."""
+    """Number of unwritten finished executions that triggers an immediate flush, which limits memory use at high
+    rates."""
     flush_moves_max: int = 50_000
-    """Likewise moves of recordings, some 300 bytes each beside their values."""
+    """Number of unwritten recording entries that triggers an immediate flush. Each takes about 300 bytes plus its
+    values."""
     moves_waiting_max: int = 1_000_000
-    """Of those, while history.db cannot be written; more are not kept, and their recordings end there on this node."""
+    """Maximum recording entries buffered while history.db cannot be written. Further entries are dropped, which
+    truncates their recordings on this node."""
     encode_slice: int = 200
-    """Rows encoded at once: about 1 ms."""
+    """Rows that a flush encodes before it yields to the event loop, about 1 ms of work."""
     history_keep_s: float = 30 * 86_400.0
-    """Ended executions are found for so long; a month of looking back."""
+    """Time for which finished executions are retained in the history."""
     history_keep_max: int = 5_000_000
-    """About 5 GB of small executions."""
+    """Maximum finished executions in the history, about 5 GB if they are small. The oldest are deleted first."""
     recordings_execution_bytes_max: int = 64 * MIB
-    """Of the recording of one execution; above it the execution goes on unrecorded. Give all voters the same."""
+    """Maximum size of one execution's recording; beyond it, the execution continues unrecorded. Use the same value on
+    all voters."""
     recordings_bytes_max: int = 16 * 1024 * MIB
-    """Of all recordings on this node; above it those go that ended first, then the oldest live ones. 0: none is
-    kept."""
+    """Maximum size of all recordings on this node; 0 disables recording. The oldest are deleted first, finished
+    executions before live ones."""
     recordings_keep_s: float = 7 * 86_400.0
-    """After the end of its execution: as long as the big payloads that it names."""
+    """Time for which a recording is retained after its execution ends. Matches the retention of the large payloads it
+    references."""
     analytics_keep_s: float = 400 * 86_400.0
-    """The tables of analytics have executions for so long: a year, and the same month of the year before."""
+    """Time for which the analytics tables retain executions. The default allows comparing a month with the same month a
+    year earlier."""
     analytics_bytes_max: int = 10 * 10**9
-    """For their files on this node; above it the oldest days go."""
+    """Maximum disk space for analytics files on this node. The oldest days are deleted first."""
     audit_keep_s: float = 365 * 86_400.0
-    """Records of the audit log are kept for so long: what most rules for audits ask for."""
+    """Time for which audit records are retained. Most audit standards require the default of one year."""
     audit_keep_max: int = 0
-    """0: as many as `audit_disk_bytes` hold. Each start of an execution leaves one."""
+    """Maximum audit records retained; 0 retains as many as fit in `audit_disk_bytes`. Each execution start adds one
+    record."""
     audit_disk_bytes: int = 20 * 10**9
-    """For segments on this node: some five days at 1,000 starts a second."""
+    """Disk space for audit segments on this node, about five days at 1,000 starts per second. Archived segments are
+    deleted first, then the oldest."""
     audit_segment_max: int = RECORDS_MAX
-    """Records after which a segment ends before its hour does; no more than this."""
+    """Number of records at which an audit segment is closed before its hour ends. The default is also the maximum."""
     audit_archive: str = ""
-    """A directory, or `s3://bucket/prefix`."""
+    """Long-term archive for the audit log: a directory or `s3://bucket/prefix`."""
     audit_tsa: str = field(default="", repr=False)
-    """The address of a time stamp authority."""
+    """URL of a time stamp authority that timestamps the audit log."""
     definition_keep_s: float = 3600.0
-    """An inline definition nobody uses is dropped from the state after this."""
+    """Time after which an unused inline workflow definition is removed from the replicated state."""
     definitions_idle_max: int = 2_000
-    """So many are kept for that long, some 10 KiB each on every voter: a program may make a new one for each start."""
+    """Maximum unused inline definitions, about 10 KiB each, since every start may bring a new one. The longest unused
+    are removed first."""
     compiled_max: int = 2_000
-    """Raw payloads whose compiled form is remembered."""
+    """Maximum workflow definitions in the cache of compiled definitions."""
     compiled_bytes_max: int = 64 * MIB
-    """Of those payloads, as they came; the compiled forms take some times as much."""
+    """Maximum source size of the definitions in the compile cache. Their compiled forms take several times as much
+    memory."""
     compile_inline_bytes_max: int = 32 * 1024
-    """Bigger payloads are compiled in a thread: about 2 ms of the loop's time at this size."""
+    """Largest definition that is compiled on the event loop, which takes about 2 ms. Larger ones are compiled in a
+    thread."""
 
     ahead_s: float = 0.05
-    """What a worker has ahead should wait there no longer: behind it waits what comes with a higher priority."""
+    """Target time that a prefetched task waits at a worker. Prefetch is limited so that high-priority tasks are not
+    stuck behind it."""
     aging_s: float = 300.0
-    """An attempt that has waited so long for a worker competes as the highest: one hand-out in `aging_every` of its
-    queue goes to what has waited longest. It starts after `aging_every` hand-outs for each that has waited longer."""
+    """Wait after which a task competes at the highest priority. One in every `aging_every` dispatches of its queue goes
+    to the longest-waiting task."""
     breaker_window_s: float = 30.0
-    """Calls to a destination are counted for so long: a bad minute is over, a bad request is not yet a trend."""
+    """Window in which a circuit breaker counts calls to a destination: short enough to forget an outage, long enough to
+    ignore one failure."""
     breaker_calls_min: int = 20
-    """Fewer calls in that time open nothing: half of five is chance."""
+    """Minimum calls in the window before a circuit breaker can open, because failures in a smaller sample may be
+    chance."""
     breaker_errors: float = 0.5
-    """Share of calls without an answer, or with a 5xx or 429, at which a breaker opens; above 1: it never does."""
+    """Share of failed calls (no response, 5xx or 429) that opens a circuit breaker. A value above 1 disables this
+    check."""
     breaker_slow_s: float = 10.0
-    """A call that took so long is slow: a third of what an http step waits for an answer."""
+    """Duration at which a circuit breaker counts a call as slow, a third of the `http` step's timeout."""
     breaker_slow: float = 0.8
-    """Share of slow calls at which a breaker opens; above 1: it never does."""
+    """Share of slow calls that opens a circuit breaker. A value above 1 disables this check."""
     breaker_open_s: float = 10.0
-    """Before the first probe; doubles with each that fails, up to `breaker_open_s_max`."""
+    """Time that a circuit breaker stays open before its first probe. Doubles after each failed probe, up to
+    `breaker_open_s_max`."""
     breaker_open_s_max: float = 300.0
-    """A service that is back gets work again within five minutes, whatever happened before."""
+    """Maximum time between circuit breaker probes, so that a recovered service gets work again within this time."""
     breaker_probe_s: float = 30.0
-    """A probe that has told nothing after so long is given up, and another one goes: an http step's own time limit."""
+    """Time after which a probe without a result is abandoned and another is sent. Matches the `http` step's timeout."""
     breaker_probes: int = 1
-    """Out at once: what is down needs no more to be found down."""
+    """Concurrent probes per half-open circuit breaker. One is enough to find that a service is still down."""
     breaker_windows_max: int = 10_000
-    """Destinations that are counted, the least recently used ones are forgotten; about 1.5 KiB each."""
+    """Maximum destinations whose calls are counted, about 1.5 KiB each. The least recently used are evicted."""
     hedge_sample_min: int = 20
-    """Attempts of a step that must have ended before one of them counts as slow: fewer say nothing of the last 5 %."""
+    """Finished attempts of a step that are needed before hedging starts, because fewer give no reliable 95th
+    percentile."""
     hedge_share: float = 0.05
-    """Second attempts for each attempt of steps with `hedge`: when all of them are slow, more load is no cure."""
+    """Maximum ratio of hedged attempts to attempts of steps with `hedge`, because extra load does not help when all are
+    slow."""
     hedge_retry_s: float = 0.1
-    """A slow attempt for which no worker was free is looked at again after this."""
+    """Delay before hedging a slow attempt is tried again when no worker was free."""
     aging_every: int = 4
-    """1: nothing goes before what has aged. Above it priorities keep the other hand-outs, however old a backlog is."""
+    """One in this many dispatches goes to a task older than `aging_s`; the rest follow priority. With 1, aged tasks
+    always go first."""
     requeues_max: int = 20
-    """A task that workers return unstarted is handed out again so often, then it fails with their reason."""
+    """Maximum times a task is dispatched again after workers return it unstarted. It then fails with the worker's
+    reason."""
     requeue_delay_s: float = 0.05
-    """Before such a task is handed out again; doubles up to `requeue_delay_s_max`."""
+    """Delay before a task that was returned unstarted is dispatched again. Doubles up to `requeue_delay_s_max`."""
     requeue_delay_s_max: float = 2.0
-    """With `requeues_max` a task is given half a minute to find a worker that starts it."""
+    """Maximum delay before a returned task is dispatched again. With `requeues_max`, a task has about 30 s to find a
+    worker."""
     heartbeat_check_s: float = 0.05
-    """Shortest time between two looks for attempts without a heartbeat."""
+    """Minimum interval between checks for attempts that have missed their heartbeat."""
     writes_end_s: float = 5.0
-    """Writes that run when their execution, or their item of a loop, fails may end for so long: most requests do. What
-    is stopped then may have taken effect."""
+    """Time that running writes get to finish after their execution or loop item fails; most need less. A write stopped
+    then may have taken effect."""
     deadline_grace_s: float = 5.0
-    """A runner may overrun its execution's deadline by this before it is stopped for it: the coordinator acts first."""
+    """Time that a task may overrun its execution's deadline before the worker stops it, so that the coordinator acts
+    first."""
     timers_per_tick_max: int = 2_000
-    """Due timers taken at once; the rest comes with the next turn of the loop."""
+    """Maximum due timers fired in one event loop iteration. The rest fire in the next one."""
     wait_s_max: float = 600.0
-    """Longest wait of a client for a result."""
+    """Maximum time that one request waits for an execution's result. Longer waits are shortened to this."""
     waiters_max: int = 100_000
-    """Clients waiting for results or following events."""
+    """Maximum clients waiting for results at once. Further requests to wait are rejected."""
     list_limit_max: int = 1_000
-    """Items of one page: some hundred KiB as JSON."""
+    """Maximum items in one page of a list, a few hundred KiB of JSON. Larger page sizes are reduced to this."""
     token_ttl_s_max: float = 366 * 86_400.0
-    """Longest life of a join token: a forgotten one must not open the cluster for ever."""
+    """Maximum lifetime of a join token, so that a forgotten token eventually expires. Longer lifetimes are rejected."""
     history_page_bytes_max: int = 2 * MIB
-    """Of one page that a new voter copies; one execution bigger than this goes alone."""
+    """Maximum size of one page of history that a new voter copies. A larger execution is sent alone."""
     history_copy_bytes_per_s_max: int = 32 * MIB
-    """A new voter copies history no faster: the leader and the links have other work."""
+    """Maximum rate at which a new voter copies history, which leaves the leader and network capacity for other work."""
     history_copy_retry_s: float = 1.0
-    """Before a page is asked for again after an error; doubles up to 10 s."""
+    """Delay before a page of history is requested again after an error. Doubles up to 10 s."""
     history_source_wait_s: float = 10.0
-    """A node that is asked for history waits this long for its own store to be far enough."""
+    """Time that a node waits for its own history store to catch up before it serves a copy request."""
     feature_level: int = LEVEL
-    """The highest that this node speaks; another one only to try what a later version will do."""
+    """Highest cluster feature level that this node supports. Change it only to test how a later version will behave."""
     store_retry_s: float = 1.0
-    """After a store could not be written (disk full)."""
+    """Delay before a failed write to the state or history store is retried, for example on a full disk."""
 
     @property
     def audit_rows_max(self) -> int:

@@ -25,11 +25,12 @@ class ClassLimits(Struct, frozen=True, kw_only=True):
     """What one link of a class may hold, and how often it asks whether the other side is there."""
 
     frame_bytes_max: int
-    """A longer frame is not queued (False); one that comes closes the link."""
+    """Maximum frame size on this type of peer connection. A larger frame is not sent, and receiving one closes the
+    connection."""
     queue_bytes_max: int
-    """Frames that wait to be sent, on one link. When full, `send` answers False."""
+    """Maximum size of the send queue of one such connection. Further frames are rejected until there is space."""
     ping_interval_s: float
-    """No answer for three of these closes the link."""
+    """Interval between pings on such a connection. Three intervals without a response close the connection."""
 
     def __post_init__(self) -> None:
         if (
@@ -47,42 +48,50 @@ class LinkSettings(Struct, frozen=True, kw_only=True):
     task: ClassLimits = ClassLimits(frame_bytes_max=32 * MIB, queue_bytes_max=64 * MIB, ping_interval_s=1.0)
     api: ClassLimits = ClassLimits(frame_bytes_max=32 * MIB, queue_bytes_max=64 * MIB, ping_interval_s=1.0)
     message_bytes_max: int = 256 * 1024
-    """Frames of one turn share a message up to this; a longer frame goes in pieces, with pings between them."""
+    """Maximum size of a websocket message. Small frames share a message, and larger ones are split so that pings can
+    pass."""
     far_message_bytes_max: int = 32 * 1024
-    """The same to another region. Only a whole message is heard, and at 200 ms TCP may need seconds for a long one."""
+    """Maximum message size between regions. Only complete messages show liveness, and a large one can take seconds at
+    200 ms latency."""
     far_silent_s: float = 2.5
-    """No link to another region is closed for a shorter silence: at 200 ms a packet that is lost twice takes 1.3 s."""
+    """Minimum silence before a connection to another region is closed. At 200 ms latency, a packet lost twice takes 1.3
+    s."""
     dial_timeout_s: float = 2.0
-    """TCP, TLS and hello together."""
+    """Time limit for connecting to a peer, including TCP, TLS and the hello message."""
     dial_busy_timeout_s: float = 7.0
-    """The same after a failed dial, if TCP has connected: a leader that many dial at once is slow with each, and would
-    end no handshake if all began anew."""
+    """Longer connection time limit after a failed attempt, once TCP has connected. Lets a leader finish handshakes when
+    many nodes connect at once."""
     hello_timeout_s: float = 2.0
-    """For who has connected to say who it is: as long as a first dial may take."""
+    """Time that a connecting peer gets to identify itself before it is disconnected. Matches `dial_timeout_s`."""
     handshake_timeout_s: float = 5.0
-    """An incoming connection that has not ended its TLS handshake by then is closed; joiners may be slow machines."""
+    """Time that an incoming connection gets for its TLS handshake before it is closed. Allows for slow joining
+    machines."""
     redial_s: float = 0.05
-    """The first ceiling: a process that was restarted is found at once."""
+    """Initial upper bound of the reconnect delay, short so that a restarted node is found immediately."""
     redial_max_s: float = 1.0
-    """Backoff with full jitter: the ceiling doubles from `redial_s` to this."""
+    """Maximum reconnect delay. The delay is random (full jitter), and its upper bound doubles from `redial_s` to
+    this."""
     yield_s: float = 0.05
-    """The larger node id waits this long before its first dial: mostly, the smaller one's link is there by then."""
+    """Delay before the node with the larger ID first connects, so that the other node's connection usually arrives
+    first."""
     steady_s: float = 1.0
-    """A link that held this long starts the backoff anew."""
+    """Time that a connection must stay up before the reconnect backoff is reset."""
     renewal_s: float = 5.0
-    """After the CA was replaced each side dials its links anew; those of the old CA that are left then are closed."""
+    """Time that peers get to reconnect after the CA is replaced. Connections that still use the old CA are then
+    closed."""
     idle_s: float = 60.0
-    """An unwanted link without frames for this long is closed by the side that dialled it."""
+    """Idle time after which a connection that is no longer needed is closed by the node that opened it."""
     hellos_max: int = 512
-    """Incoming connections that have not said who they are; more are refused with 503, the dialler backs off."""
+    """Maximum incoming connections that have not yet identified themselves. Further ones get HTTP 503, and the peer
+    backs off."""
     strangers_max: int = 512
-    """Incoming connections that have asked for nothing yet; when there are more, the oldest is closed."""
+    """Maximum incoming connections that have not yet sent a request. Beyond it, the oldest is closed."""
     peers_max: int = 4096
-    """Nodes that are remembered; more incoming ones are refused."""
+    """Maximum peers that a node tracks. Incoming connections from further nodes are rejected."""
     protocol_min: int = PROTOCOL_MIN
-    """The oldest that this node speaks; raised when nobody has to be understood any more."""
+    """Oldest peer protocol version that this node supports. Peers that support only older versions are rejected."""
     protocol_max: int = PROTOCOL_MAX
-    """The newest; two nodes take the newest that both speak."""
+    """Newest peer protocol version that this node supports. Two nodes use the newest version that both support."""
 
     def limits(self, cls: LinkClass) -> ClassLimits:
         match cls:

@@ -46,21 +46,36 @@ STOP_S: Final = 15.0
 class ClusterSettings:
     """Who this node is to the others, and how it finds them."""
 
-    host: str = "127.0.0.1"  # where others reach this node; `::` with `advertise` for other hosts
-    port: int = 7411  # TCP and UDP; 0 takes a free one
-    advertise: str | None = None  # what others dial: a name or an address; needed when `host` is a wildcard
-    join: tuple[str, ...] = ()  # HOST:PORT of nodes of the cluster; later starts use them to find it again
-    token: str | None = field(default=None, repr=False)  # for the first start with `join`
-    role: Literal["voter", "worker"] = "voter"  # a voter may hold the log; a worker only runs tasks
-    queues: tuple[str, ...] = ()  # of tasks that run here; () is every queue
-    labels: Mapping[str, str] = field(default_factory=dict)  # what steps may require of or prefer in a node
-    site: Site = NOWHERE  # its region, whether it is a witness, where it wants the leader
-    voters: int = 3  # of the autopilot; give all voters the same
-    replace_after_s: float = 300.0  # a voter dead for so long is replaced
-    home_after_s: float = 600.0  # quiet for so long, the leader returns to its home region
-    insecure: bool = False  # no TLS between nodes; loopback only
-    certificate_life_s: float = CERTIFICATE_DAYS * 86400.0  # of nodes' certificates; give all voters the same
-    own_pki: OwnPki | None = None  # files of certificate, key and CA, when the cluster is not its own CA
+    host: str = "127.0.0.1"
+    """Address on which the node listens for other nodes. A wildcard such as `::` requires `advertise`."""
+    port: int = 7411
+    """TCP and UDP port for traffic between nodes; 0 selects a free port."""
+    advertise: str | None = None
+    """Host name or IP address at which other nodes reach this node. Required when `host` is a wildcard."""
+    join: tuple[str, ...] = ()
+    """HOST:PORT of existing nodes, used to join the cluster and to find it again after a restart."""
+    token: str | None = field(default=None, repr=False)
+    """Join token, needed only for the first start with `join`."""
+    role: Literal["voter", "worker"] = "voter"
+    """Role of the node: a `voter` may hold a replica of the Raft log, and a `worker` only runs tasks."""
+    queues: tuple[str, ...] = ()
+    """Queues whose tasks this node runs; empty means all queues."""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """Node labels that steps can require or prefer for their placement."""
+    site: Site = NOWHERE
+    """The node's region, whether it is a witness, and its preferred home region for the leader."""
+    voters: int = 3
+    """Number of voters that the autopilot maintains. Use the same value on all voters."""
+    replace_after_s: float = 300.0
+    """Time that a voter may be down before another node replaces it."""
+    home_after_s: float = 600.0
+    """Time that the cluster must be stable before leadership returns to the home region."""
+    insecure: bool = False
+    """Disables TLS between nodes. Allowed only on a loopback address."""
+    certificate_life_s: float = CERTIFICATE_DAYS * 86400.0
+    """Lifetime of node certificates. Use the same value on all voters."""
+    own_pki: OwnPki | None = None
+    """Certificate, key and CA files from your own PKI, used instead of the cluster's built-in CA."""
 
     def __post_init__(self) -> None:
         if self.voters not in (1, 3, 5, 7):
@@ -98,10 +113,10 @@ class NodeSettings:
     """One node. Frozen: a change of settings is a restart."""
 
     data_dir: Path
-    slots: int = field(default_factory=slots_auto)  # one runner process per CPU that this process may use
-    slots_max: int = (
-        0  # above `slots`: the node has so many runners when its load wants them, and `slots` at least
-    )
+    slots: int = field(default_factory=slots_auto)
+    """Number of runner processes. The default is one per CPU that the node may use."""
+    slots_max: int = 0
+    """Maximum number of runners. If it exceeds `slots`, the node scales between the two values with its load."""
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
     api: ApiSettings = field(default_factory=ApiSettings)
     access: AccessSettings = field(default_factory=AccessSettings)
@@ -110,15 +125,17 @@ class NodeSettings:
     coordinator: CoordinatorSettings = field(default_factory=CoordinatorSettings)
     tracing: TraceSettings = field(default_factory=TraceSettings)
     raft: RaftSettings = field(default_factory=RaftSettings)
-    master_keys: MasterKeys | None = field(default=None, repr=False)  # the same on every node
-    encrypt_payloads: bool = False  # seal the values of every tenant; needs master_keys
-    command: StartCommand = field(default_factory=StartCommand)  # for advice that can be pasted
-    drain_s: float = (
-        5.0  # at a stop, for tasks that run; longer ones are reported as lost and go on elsewhere
-    )
-    stop_timeout_s: float = (
-        20.0  # all of a stop, `drain_s` included; what has not ended is abandoned, as by kill -9
-    )
+    master_keys: MasterKeys | None = field(default=None, repr=False)
+    """Master keys that protect secrets and data keys. Use the same keys on every node."""
+    encrypt_payloads: bool = False
+    """Encrypts the inputs, results, signals and error texts of every tenant at rest. Requires `master_keys`."""
+    command: StartCommand = field(default_factory=StartCommand)
+    """Command that started the node, used to print advice that can be pasted into a shell."""
+    drain_s: float = 5.0
+    """Time that running tasks get to finish at shutdown. Unfinished tasks are reported as lost and continue
+    elsewhere."""
+    stop_timeout_s: float = 20.0
+    """Time limit for the whole shutdown, including `drain_s`. Unfinished work is then abandoned, as with `kill -9`."""
 
     def __post_init__(self) -> None:
         self.access.check(self.api.host)

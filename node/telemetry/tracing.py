@@ -37,13 +37,14 @@ class TraceSettings:
     """Off without an endpoint."""
 
     endpoint: str = ""
-    """Base URL of an OTLP collector (HTTP, protobuf): http://HOST:4318. Traces go to /v1/traces there."""
+    """Base URL of an OTLP collector (HTTP, protobuf), such as `http://HOST:4318`. Traces are sent to its `/v1/traces`
+    path."""
     sample: float = TRACE_SAMPLE
-    """Share of the starts that are traced when the caller has not decided."""
+    """Share of execution starts that are traced when the caller has made no sampling decision."""
     queue_max: int = 8192
-    """Spans that wait for the collector, some 1 KiB each; more are dropped."""
+    """Maximum spans waiting for export, about 1 KiB each. Further spans are dropped."""
     export_timeout_s: float = 10.0
-    """For one batch and all its tries."""
+    """Time limit for exporting one batch of spans, including retries."""
 
 
 class RequestTrace(NamedTuple):

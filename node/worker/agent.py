@@ -68,16 +68,18 @@ class AgentSettings:
     """Times of a worker. Those of the leader (node/coordinator/leader/remote.py) are set to match."""
 
     heartbeat_s: float = 0.5
-    """A third of the worker's lease (1.5 s): two may be lost."""
+    """Interval between a worker's heartbeats. It is a third of the lease, so two heartbeats may be lost."""
     rest_heartbeat_s: float = 1.0
-    """Without tasks, while the leader says that the cluster rests. The first task brings a heartbeat at once."""
+    """Heartbeat interval while the worker has no tasks and the cluster is idle. The first task triggers a heartbeat
+    immediately."""
     lease_s: float = 1.5
-    """Less than the leader's 2 s, by what it takes to stop a write."""
+    """Time without an acknowledged heartbeat after which the worker stops its writes. Shorter than the leader's lease
+    by the time that stopping takes."""
     pause_grace_s: float = 0.2
-    """After a pause of this process that outlasted the lease, for the leader's answer to a new heartbeat: the leader
-    may be this very node, or have waited. Against the pause, in which nothing could be stopped either, it is short."""
+    """Extra wait for a heartbeat acknowledgement after a process pause outlasted the lease. The leader may have paused
+    too, or waited."""
     resend_s: float = 5.0
-    """An outcome that is not taken for so long is sent again: whatever became of it, the repetition does no harm."""
+    """Time after which an unacknowledged task result is sent again. Duplicates are harmless."""
 
 
 class Pool(Protocol):

@@ -26,9 +26,12 @@ class ProxyInvalid(ValueError):
 class Proxies:
     """URLs of proxies, which may hold passwords; "" for none."""
 
-    http: str = field(default="", repr=False)  # for addresses that begin so
-    https: str = field(default="", repr=False)  # for addresses that begin so
-    direct: tuple[str, ...] = ()  # the entries of NO_PROXY: who is asked without one
+    http: str = field(default="", repr=False)
+    """URL of the proxy for steps' requests to `http://` URLs."""
+    https: str = field(default="", repr=False)
+    """URL of the proxy for steps' requests to `https://` URLs."""
+    direct: tuple[str, ...] = ()
+    """Hosts that steps reach without a proxy, taken from `NO_PROXY`."""
 
     def for_host(self, scheme: str, host: str, port: int | None) -> str:
         """The proxy for a request, "": it goes directly."""

@@ -39,60 +39,100 @@ ENVIRONMENT_KEPT: Final = (
 class WorkerSettings:
     """How runners are started and what they may use."""
 
-    load: tuple[str, ...] = ()  # modules with step types (--load)
-    language: Settings = field(default_factory=Settings)  # level-1 settings, address rules of the http step
-    environment: Mapping[str, str] = field(default_factory=dict)  # added to ENVIRONMENT_KEPT
-    http_clients: Mapping[str, NamedClient] = field(default_factory=dict, repr=False)  # --http-clients
-    secret_stores: Mapping[str, Declared] = field(default_factory=dict, repr=False)  # --secret-stores
-    proxies: Proxies = NO_PROXIES  # --http-proxy
-    user: RunnerUser | None = None  # --runner-user: whom runners become; None: the node's own user
-    payload_dir: str = ""  # of the payload store, set by the node; "": big results stay as they are
-    hidden: tuple[str, ...] = ()  # files and folders of the node, absolute: never behind a wall
-    wall_read: tuple[str, ...] = ()  # --wall-read: what else is there, absolute
-    wall_write: tuple[str, ...] = ()  # --wall-write: folders below which rules may let steps write, absolute
-    resources: Mapping[str, int] = field(default_factory=dict)  # to reserve: things to count; cpu and memory
+    load: tuple[str, ...] = ()
+    """Python modules with custom step types that the runners import."""
+    language: Settings = field(default_factory=Settings)
+    """Settings of language version 1, including the address rules of the `http` step."""
+    environment: Mapping[str, str] = field(default_factory=dict)
+    """Environment variables set for runners, in addition to the few that they inherit from the node."""
+    http_clients: Mapping[str, NamedClient] = field(default_factory=dict, repr=False)
+    """Named clients for `http` steps, with their base URLs, headers and secrets."""
+    secret_stores: Mapping[str, Declared] = field(default_factory=dict, repr=False)
+    """External stores that linked secrets can be read from, such as Vault, directories or programs."""
+    proxies: Proxies = NO_PROXIES
+    """Proxies for the requests of steps."""
+    user: RunnerUser | None = None
+    """Operating system user that runners run as. Defaults to the node's own user."""
+    payload_dir: str = ""
+    """Directory of the payload store, set by the node. If empty, large results are not moved to the store."""
+    hidden: tuple[str, ...] = ()
+    """Absolute paths of the node's own files and directories, which are never visible in a sandbox."""
+    wall_read: tuple[str, ...] = ()
+    """Additional absolute paths that sandboxed steps may read (`--wall-read`)."""
+    wall_write: tuple[str, ...] = ()
+    """Absolute directories under which policies may allow sandboxed steps to write (`--wall-write`)."""
+    resources: Mapping[str, int] = field(default_factory=dict)
+    """Resources that steps can reserve on this node: CPU, memory and countable items such as GPUs."""
 
     address_space_bytes_max: int = 2048 * MIB
-    """RLIMIT_AS: one workflow cannot take the host's memory. RLIMIT_DATA for a package with `reserves_addresses`."""
-    open_files_max: int = 1024  # RLIMIT_NOFILE: room for io_tasks_max connections and their files
-    result_bytes_max: int = MIB  # encoded result of one task: what an entry of the log can hold
-    loop_bytes_max: int = (
-        28 * MIB
-    )  # items of one loop, big ones cut out: what a task link carries, with room to spare
-    frame_bytes_max: int = 64 * MIB  # one message between node and runner: the biggest payload of the API
-    cpu_tasks_max: int = 64  # with one runner, to hide the way there and back; the further ones wait here
-    io_tasks_max: int = 256  # waiting for I/O in one runner at once; each holds a connection
-    backlog_max: int = 100_000  # accepted, not yet handed to a runner; beyond it `submit` refuses
-    plans_max: int = 256  # definitions that a runner keeps compiled
-    plan_bytes_max: int = 64 * MIB  # the same in bytes of JSON
+    """Address space limit (RLIMIT_AS) per runner, so that one workflow cannot exhaust the machine's memory. Packages
+    with `reserves_addresses` get RLIMIT_DATA instead."""
+    open_files_max: int = 1024
+    """Open file limit (RLIMIT_NOFILE) per runner, enough for `io_tasks_max` connections and their files."""
+    result_bytes_max: int = MIB
+    """Maximum encoded size of one task's result, which must fit into a log entry. A larger result fails the step."""
+    loop_bytes_max: int = 28 * MIB
+    """Maximum size of one loop's items, excluding large payloads, so that they fit in one task message. A larger loop
+    fails."""
+    frame_bytes_max: int = 64 * MIB
+    """Maximum size of one message between the node and a runner, matching the API's largest payload. Larger messages
+    are rejected."""
+    cpu_tasks_max: int = 64
+    """Maximum CPU tasks sent to one runner at once, to hide the round trip. Further tasks wait in the node."""
+    io_tasks_max: int = 256
+    """Maximum concurrent I/O tasks per runner, each of which holds a connection. Further tasks wait in the node."""
+    backlog_max: int = 100_000
+    """Maximum accepted tasks waiting for a runner. The worker rejects further tasks."""
+    plans_max: int = 256
+    """Maximum compiled workflow definitions that a runner caches. The least recently used are evicted."""
+    plan_bytes_max: int = 64 * MIB
+    """Maximum JSON size of the workflow definitions that a runner caches. The least recently used are evicted."""
 
-    walled_runners_max: int = (
-        0  # without those in reserve; 0: four for each slot, 16 at least. Some 35 MB each
-    )
-    walled_reserve: int = 2  # blank ones, once walls are needed: a start costs far more than a task
-    walled_idle_s: float = 60.0  # then a walled runner ends, and its /tmp with it
-    walled_reserve_s: float = 3600.0  # without any walled runner; then the reserve ends too
-    wall_tmp_bytes_max: int = 512 * MIB  # of /tmp, and of /dev/shm, of each: they are in memory
-    wall_processes_max: int = 1024  # with their threads, behind each wall: a fork loop ends there
+    walled_runners_max: int = 0
+    """Maximum sandboxed runners, excluding spares, about 35 MB each; further tasks wait. 0 means four per slot, and at
+    least 16."""
+    walled_reserve: int = 2
+    """Spare sandboxed runners started in advance once sandboxes are in use, because a start costs far more than a
+    task."""
+    walled_idle_s: float = 60.0
+    """Idle time after which a sandboxed runner is stopped and its `/tmp` is discarded."""
+    walled_reserve_s: float = 3600.0
+    """Time without any sandboxed runner in use after which the spare runners are stopped too."""
+    wall_tmp_bytes_max: int = 512 * MIB
+    """Size limit of `/tmp`, and separately of `/dev/shm`, in each sandbox. Both are held in memory."""
+    wall_processes_max: int = 1024
+    """Maximum processes and threads in each sandbox, which stops a fork bomb."""
 
-    held_processes_max: int = (
-        4096  # with their threads, of a step with `resources`, where the kernel holds it
-    )
+    held_processes_max: int = 4096
+    """Maximum processes and threads of a step with `resources`, on nodes that enforce resource limits with cgroups."""
 
-    hosts_max: int = 32  # processes of step packages on a node; then steps wait
-    host_idle_s: float = 300.0  # then a host ends, and a connection that nobody has used is closed
-    host_stop_grace_s: float = 2.0  # between asking a call to stop and killing its host, with its other calls
+    hosts_max: int = 32
+    """Maximum host processes for step packages on a node. Steps that need another one wait."""
+    host_idle_s: float = 300.0
+    """Idle time after which a package's host process is stopped, or an unused connection is closed."""
+    host_stop_grace_s: float = 2.0
+    """Time that a package call gets to stop before its host process is killed, along with its other calls."""
 
-    task_wall_s_max: float = 300.0  # a task without a timeout of its own: what a level-1 execution may take
-    loop_stall_s_max: float = 10.0  # an async step that does not yield: all I/O of its runner waits for it
-    stop_grace_s: float = 0.1  # between asking a task to stop and killing its runner; a cancel takes <= 0.2 s
-    steal_after_s: float = 0.02  # a CPU task that runs this long gives its followers to idle runners
-    start_timeout_s: float = 30.0  # importing the user's modules included
-    restart_delay_s: float = 0.1  # after a runner that died while starting; doubles up to restart_delay_s_max
-    restart_delay_s_max: float = 5.0  # a module that cannot be imported costs little then
+    task_wall_s_max: float = 300.0
+    """Time limit for a task without its own timeout. Matches the execution time limit of language version 1."""
+    loop_stall_s_max: float = 10.0
+    """Maximum time that an async step may block its runner's event loop, which stalls all I/O there. The step then
+    fails."""
+    stop_grace_s: float = 0.1
+    """Time that a task gets to stop before its runner is killed, so that cancelling takes at most 0.2 s."""
+    steal_after_s: float = 0.02
+    """Run time of a CPU task after which the tasks queued behind it move to idle runners."""
+    start_timeout_s: float = 30.0
+    """Time limit for starting a runner, including importing your modules. A slower runner is killed."""
+    restart_delay_s: float = 0.1
+    """Delay before restarting a runner that died during startup. Doubles up to `restart_delay_s_max`."""
+    restart_delay_s_max: float = 5.0
+    """Maximum delay between runner restarts, so that a module that fails to import wastes little CPU."""
 
-    log_line_bytes_max: int = 8192  # longer lines of a step's output are cut
-    log_bytes_per_attempt_max: int = 65_536  # the rest is dropped, with a line that says so
+    log_line_bytes_max: int = 8192
+    """Maximum size of one line of a step's output. Longer lines are truncated."""
+    log_bytes_per_attempt_max: int = 65_536
+    """Maximum log output of one attempt. The rest is dropped, and the log says so."""
 
     def scrubbed_environment(self, environment: Mapping[str, str], import_path: list[str]) -> dict[str, str]:
         """The environment of a runner: ENVIRONMENT_KEPT of `environment`, what settings add, and how to import us."""

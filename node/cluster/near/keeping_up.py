@@ -40,13 +40,14 @@ class PaceSettings:
     """Numbers of reading at a replica."""
 
     lag_s_max: float = 1.0
-    """A replica that lacks, so long after, what the leader had applied is not read while a leader is reached."""
+    """Maximum lag behind the leader at which a replica serves reads. Applies only while a leader is reachable."""
     pace_s: float = 0.5
-    """Between two questions to the leader."""
+    """Interval at which a replica that serves reads checks its lag with the leader."""
     linger_s: float = 30.0
-    """So long after the last read it goes on asking."""
+    """Time after the last read for which a replica continues to check its lag."""
     patience_s: float = 1.0
-    """A read waits so long for the leader's word, or for the replica to have what the reader's node has seen."""
+    """Time that a read waits for the lag check, or for the replica to reach the state that the reader's node has
+    seen."""
 
 
 class KeepingUp:

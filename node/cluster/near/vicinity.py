@@ -45,11 +45,13 @@ class VicinitySettings:
     """When a node counts as cut off."""
 
     silent_s: float = 2.5
-    """Since the last heartbeat that a leader has answered was sent: they are up to a second apart."""
+    """Time without an acknowledged heartbeat after which a node that reaches too few voters counts as cut off.
+    Heartbeats are up to 1 s apart."""
     leaderless_s: float = 7.0
-    """The same although enough voters are reached: after the loss of a region an election takes up to 4 s."""
+    """Time without a leader before a node that reaches enough voters counts as cut off. Elections after a region
+    failure take up to 4 s."""
     look_s: float = 0.05
-    """Between two looks, while requests wait for a leader or are under way to one."""
+    """Interval between checks for being cut off, while requests are waiting for a leader or its response."""
 
 
 class Elsewhere(NamedTuple):

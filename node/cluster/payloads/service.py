@@ -89,41 +89,43 @@ class PayloadSettings:
     """Numbers of the service."""
 
     keep_s: float = 3600.0
-    """Between storing a value and the command that names it, at most."""
+    """Time for which a newly stored payload is retained until a command references it."""
     store_timeout_s: float = 120.0
-    """For all of storing one payload, elections included."""
+    """Time limit for storing one payload on a majority of the voters, including any elections."""
     leader_wait_s: float = 10.0
-    """Without a leader that answers; an election takes a second or two."""
+    """Time to wait for a responsive leader before a payload operation fails. An election takes one or two seconds."""
     call_timeout_s: float = 15.0
-    """For one chunk there or back, or one answer of the leader."""
+    """Time limit for transferring one chunk, or for one response from the leader."""
     window_chunks: int = 1
-    """Of one transfer to or from one node at once."""
+    """Maximum chunks of one transfer in flight to or from one node."""
     far_window_chunks: int = 4
-    """The same in a cluster of several regions, where each costs a round trip."""
+    """Replaces `window_chunks` in a multi-region cluster, where each chunk costs a long round trip."""
     spread_wait_s: float = 2.0
-    """There: for copies beyond a majority, and as long again as that has taken."""
+    """Extra wait for copies beyond a majority in a multi-region cluster. The time that the majority took is added to
+    it."""
     transfers_max: int = 4
-    """Payloads of more than one chunk that are stored or fetched at once."""
+    """Maximum multi-chunk payloads that are stored or fetched at once. Further transfers wait."""
     small_transfers_max: int = 32
-    """Those of one chunk."""
+    """Maximum single-chunk payloads that are stored or fetched at once. Further transfers wait."""
     cache_bytes_max: int = 2 * 1024**3
-    """On a node without a replica: what its tasks have used lately."""
+    """Size of the payload cache on a node without a replica. The least recently used payloads are evicted."""
     disk_reserve_bytes: int = DISK_RESERVE_BYTES
-    """Kept free for the log: a full disk stops the node, a refused payload only its step."""
+    """Free disk space that payloads must leave for the Raft log. A rejected payload fails one step, but a full disk
+    stops the node."""
     pin_wait_s: float = 5.0
-    """A voter waits so long to learn of the pin of a chunk that comes."""
+    """Time that a voter waits for the log entry that announces a payload before it rejects an incoming chunk."""
     tick_s: float = 5.0
-    """Between two looks for what nothing needs any more, and for what is missing here."""
+    """Interval between checks for expired payloads and for payloads that this node is missing."""
     sweep_s: float = 300.0
-    """Between two looks through the directory."""
+    """Interval between scans of the payload directory for unused files."""
     orphan_age_s: float = 900.0
-    """A file that no row needs is left alone for so long."""
+    """Minimum age at which a file that belongs to no known payload is deleted."""
     left_age_s: float = 3600.0
-    """Files of uploads, and of results that were never told, are left alone for so long."""
+    """Minimum age at which leftover files of uploads and unreported results are deleted."""
     late_s: float = 30.0
-    """What was stored lately may be missing here for so long before the node counts as incomplete."""
+    """Time for which a node may lack a newly stored payload before its replica counts as incomplete."""
     retry_s: float = 0.1
-    """Before the leader is asked again; doubles up to 1 s."""
+    """Delay before storing a payload is retried when the leader did not confirm it."""
 
 
 class PayloadService:

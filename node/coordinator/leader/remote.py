@@ -68,29 +68,35 @@ class RemoteSettings:
     `write_stop_s` and `takeover_s` are longer: leases.py."""
 
     lease_s: float = 2.0
-    """Since the last heartbeat; more than a worker's own lease (1.5 s) and what it takes to stop a write."""
+    """Time without a heartbeat after which a worker is considered lost. Exceeds the worker's own lease plus the time to
+    stop a write."""
     link_grace_s: float = 1.0
-    """A worker whose link broke may come back and report for so long."""
+    """Time that a worker gets to reconnect and report after its connection breaks, before it is considered lost."""
     write_stop_s: float = 1.75
-    """Since the last heartbeat: a write is not given up earlier, as its worker may not have stopped it yet."""
+    """Minimum time since a disconnected worker's last heartbeat before its writes are given up, as it may still be
+    running them."""
     takeover_s: float = 2.0
-    """A new leader waits for reports so long: as long as a lease, so that the silent run no write any more."""
+    """Time that a new leader waits for workers' reports. Equals one lease, so that silent workers have stopped their
+    writes."""
     tick_s: float = 0.2
-    """Between two looks at leases, when one may end before the next beat."""
+    """Interval between lease checks while a lease could expire soon."""
     late_s: float = 1.0
-    """Since a worker's last answer: its next heartbeat waits for no others, as little is left of its lease."""
+    """Time since the leader last acknowledged a worker after which its next heartbeat is acknowledged without batching,
+    because its lease is nearly over."""
     rest_gather_s: float = 0.02
-    """At rest the log's next heartbeat is too far off to wait for; those of the workers come on one beat."""
+    """Time for which an idle leader collects worker heartbeats to acknowledge together, instead of waiting for the next
+    Raft heartbeat."""
     fresh_s: float = 1.5
-    """A worker that was heard of within so long is up; at rest it speaks once a second."""
+    """Maximum age of its last heartbeat at which a worker counts as up. An idle worker sends one per second."""
     stop_again_s: float = 5.0
-    """A worker that goes on with what it is to stop is told again."""
+    """Interval at which a stop request is repeated to a worker that is still running the task."""
     ask_again_s: float = 1.0
-    """Between two calls for a report to who is linked and has not reported."""
+    """Interval at which the leader requests a report from connected workers that have not sent one."""
     retry_s: float = 0.2
-    """After a membership command could not be proposed."""
+    """Delay before a membership command is proposed again after a failure."""
     deaf_after_s: float = 6.0
-    """Who is silent for so long and still lives for gossip is deaf; gossip needs 3 to 6 s to notice a death."""
+    """Silence after which a worker that gossip still considers alive is shown as `deaf`. Gossip detects a crash in 3 to
+    6 s."""
 
 
 class _Reply:

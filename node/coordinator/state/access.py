@@ -19,10 +19,10 @@ from node.coordinator.state.tables import Rows, Table
 class AccessLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    api_tokens_max: int = (
-        10_000  # made by people and their programs; 300 bytes each, in memory on every voter
-    )
-    quotas_max: int = 10_000  # tenants with limits of their own
+    api_tokens_max: int = 10_000
+    """Maximum unexpired API tokens, 300 bytes each in every voter's memory. Further tokens are rejected."""
+    quotas_max: int = 10_000
+    """Maximum tenants with their own quota. Quotas for further tenants are rejected."""
 
 
 class Quota(Struct, array_like=True, frozen=True):

@@ -35,8 +35,11 @@ MESSAGE_CHARS_MAX: Final = 1000
 class DeadLetterLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds of dead letters; replicated, as they decide inside `apply`."""
 
-    keep_s: float = 30 * 86_400.0  # then as purged; 0: for ever. Counts for letters made from then on
-    count_max: int = 100_000  # of both kinds, in the whole cluster; some 1 KiB each beside their executions
+    keep_s: float = 30 * 86_400.0
+    """Time after which a dead letter is purged; 0 means never. A change applies only to new dead letters."""
+    count_max: int = 100_000
+    """Maximum dead letters in the cluster, including paused steps, about 1 KiB each. Further steps fail instead of
+    entering the DLQ."""
 
 
 class Failure(Struct, array_like=True, frozen=True, gc=False):

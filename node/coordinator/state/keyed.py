@@ -28,14 +28,23 @@ CACHE_ENTRY_BYTES: Final = 100
 class KeyedLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds of what executions share by key; replicated, as they decide inside `apply`."""
 
-    cache_keys_max: int = 100_000  # per tenant
-    cache_bytes_max: int = 64 * 1024 * 1024  # per tenant; in memory on every voter
-    cache_value_bytes_max: int = 1024 * 1024  # as much as a result in one log entry
-    cache_ttl_s_max: float = 30 * 86_400.0  # what lives longer is no cache
-    key_chars_max: int = 500  # a key is counted and kept as often as it is used
-    rate_keys_max: int = 10_000  # per tenant
-    rate_count_max: int = 10_000  # slots in one window: each is remembered for the length of the window
-    rate_ahead_max: int = 100_000  # slots of one key that are reserved and still to come
+    cache_keys_max: int = 100_000
+    """Maximum cache keys per tenant. A step that adds another fails with `limit_exceeded`."""
+    cache_bytes_max: int = 64 * 1024 * 1024
+    """Maximum size of a tenant's cache, which every voter holds in memory. A step that would exceed it fails."""
+    cache_value_bytes_max: int = 1024 * 1024
+    """Maximum size of one cached value, the same as a result in one log entry. Storing a larger value fails."""
+    cache_ttl_s_max: float = 30 * 86_400.0
+    """Maximum lifetime of a cache entry. Longer lifetimes are shortened to this."""
+    key_chars_max: int = 500
+    """Maximum length of a cache or rate limit key, which is stored with each use. A longer key fails the step."""
+    rate_keys_max: int = 10_000
+    """Maximum rate limiters in use per tenant. A step that needs another one fails."""
+    rate_count_max: int = 10_000
+    """Maximum calls that a rate limit may allow per window, as each is remembered for that long. A higher rate fails
+    the step."""
+    rate_ahead_max: int = 100_000
+    """Maximum reservations waiting for one rate limiter. A step that needs another one fails."""
 
 
 class Cached(Struct, array_like=True, frozen=True, gc=False):

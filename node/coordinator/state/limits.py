@@ -22,89 +22,138 @@ from node.coordinator.state.vault import VaultLimits
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Of small values under names (features/kv)."""
 
-    keys_per_tenant_max: int = 10_000  # all are in memory on every voter: this is no database
-    key_chars_max: int = 500  # as the keys of the cache
-    value_bytes_max: int = 32 * 1024  # what is larger is a payload
-    bytes_per_tenant_max: int = 64 * 1024 * 1024  # of keys and values
-    operations_kept: int = (
-        50_000  # of all tenants: a repetition comes after seconds, not after so many changes
-    )
+    keys_per_tenant_max: int = 10_000
+    """Maximum keys in a tenant's key-value store, which every voter holds in memory. Further keys are rejected."""
+    key_chars_max: int = 500
+    """Maximum length of a key in the key-value store, the same as for cache keys. Longer keys are rejected."""
+    value_bytes_max: int = 32 * 1024
+    """Maximum size of one value in the key-value store. Larger values are rejected; store them as payloads."""
+    bytes_per_tenant_max: int = 64 * 1024 * 1024
+    """Maximum total size of a tenant's keys and values. Writes that would exceed it are rejected."""
+    operations_kept: int = 50_000
+    """Recent key-value writes of all tenants that are remembered to deduplicate retries, which arrive within seconds.
+    The oldest are forgotten."""
 
 
 class ScheduleLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Of schedules (features/schedules)."""
 
-    schedules_max: int = (
-        100_000  # of a cluster; about 1 KB each in memory on every voter, beside their inputs
-    )
-    per_tenant_max: int = 10_000  # one tenant must not take them all
-    waiting_max: int = 1_000  # runs of one that wait for their turn, or for others
-    unsettled_max: int = 1_000  # due times of one that others wait for because no run of them has completed
-    calendars_max: int = 1_000  # of a tenant
-    backfills_max: int = 100  # of a schedule
-    deliveries_kept: int = 50  # of a hook, to be taken again; up to 32 KiB each
-    sent_known_max: int = (
-        500_000  # events and deliveries of a tenant, the newest: these count once; about 250 bytes each
-    )
+    schedules_max: int = 100_000
+    """Maximum schedules in the cluster; further ones are rejected. Each takes about 1 KB plus its inputs in every
+    voter's memory."""
+    per_tenant_max: int = 10_000
+    """Maximum schedules per tenant, so that one tenant cannot use them all. Further schedules are rejected."""
+    waiting_max: int = 1_000
+    """Maximum runs of one schedule that wait for their turn or for other schedules. Further runs are skipped or
+    rejected."""
+    unsettled_max: int = 1_000
+    """Maximum scheduled times without a completed run that are tracked per schedule, for dependent schedules. The
+    oldest is forgotten."""
+    calendars_max: int = 1_000
+    """Maximum calendars per tenant. Further calendars are rejected."""
+    backfills_max: int = 100
+    """Maximum backfills stored per schedule. A new one replaces the oldest finished one, or is rejected if none has
+    finished."""
+    deliveries_kept: int = 50
+    """Recent deliveries retained per webhook for redelivery, up to 32 KiB each. The oldest are deleted."""
+    sent_known_max: int = 500_000
+    """Recent events and deliveries remembered per tenant for deduplication, about 250 bytes each. The oldest are
+    forgotten."""
 
 
 class DraftLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Of drawings that are not saved yet (features/drafts)."""
 
-    keep_s: float = 30 * 86_400.0  # after its last change
-    per_person_max: int = 100  # in one tenant
-    per_tenant_max: int = 10_000  # of all its people
-    bytes_per_tenant_max: int = 128 * 1024 * 1024  # compressed; in memory on every voter
-    discarded_kept: int = 2_000  # ids of a tenant, by which other browsers drop their copies
+    keep_s: float = 30 * 86_400.0
+    """Time after its last change at which a workflow draft expires."""
+    per_person_max: int = 100
+    """Maximum drafts per user in one tenant. Further drafts are rejected."""
+    per_tenant_max: int = 10_000
+    """Maximum drafts of all users in one tenant. Further drafts are rejected."""
+    bytes_per_tenant_max: int = 128 * 1024 * 1024
+    """Maximum compressed size of a tenant's drafts, which every voter holds in memory. Changes that would exceed it are
+    rejected."""
+    discarded_kept: int = 2_000
+    """IDs of discarded drafts remembered per tenant, so that other browsers delete their copies. The oldest are
+    forgotten."""
 
 
 class SignerLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Of keys that sign workflows (features/workflows)."""
 
-    keys_per_tenant_max: int = 1_000  # they are listed in one answer
-    signers_max: int = 20_000  # names, of all tenants; each signed file has them looked through
-    per_version_max: int = 64  # names that a version of a workflow remembers: the first ones
+    keys_per_tenant_max: int = 1_000
+    """Maximum workflow signing keys per tenant, all of which are listed in one response. Further keys are rejected."""
+    signers_max: int = 20_000
+    """Maximum signers across all tenants, because checking a signed file searches them all. Further signers are
+    rejected."""
+    per_version_max: int = 64
+    """Maximum signers recorded for one workflow version. Later signers are not recorded."""
 
 
 class DataLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Of classes of data, holds and erasures (features/erasure)."""
 
-    classes_max: int = 32  # of a tenant, the three built-in ones among them
-    holds_max: int = 10_000  # of a tenant
-    erasures_open_max: int = 10_000  # of a tenant: those that wait, or are held
-    erasures_kept: int = 2_000  # ended ones of a tenant; the audit log has the receipts of older ones
-    live_wait_s: float = 7 * 86_400.0  # an erasure waits so long for live executions, then terminates them
-    scrub_after_s: float = 86_400.0  # what is erased within so long shares one scrub of the disks
+    classes_max: int = 32
+    """Maximum data classes per tenant, including the three built-in ones. Further classes are rejected."""
+    holds_max: int = 10_000
+    """Maximum legal holds per tenant. Further holds are rejected."""
+    erasures_open_max: int = 10_000
+    """Maximum unfinished erasures per tenant, including those blocked by a legal hold. Further requests are
+    rejected."""
+    erasures_kept: int = 2_000
+    """Finished erasures retained per tenant. The receipts of older ones remain in the audit log."""
+    live_wait_s: float = 7 * 86_400.0
+    """Time that an erasure waits for live executions to end before it terminates them."""
+    scrub_after_s: float = 86_400.0
+    """Delay before erased data is scrubbed from the disks, so that erasures within this time share one scrub."""
 
 
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`, so they are replicated: changed by the command Configure only."""
 
-    write_window: int = 64  # writes granted ahead of free slots: in doubt after a crash, as those with a slot
-    runner_kills_max: int = 3  # a task that kills its runner this often fails
-    dedupe_keep_s: float = 86_400.0  # an idempotency key is known for so long: who repeats later starts anew
-    dedupe_keys_max: int = 1_000_000  # per tenant; about 250 bytes each
-    journal_max: int = 200_000  # entries of one execution: 10,000 loop items of 5 segments, four times
-    signals_max: int = 10_000  # unread ones per execution, and keys by which it knows a repeated one
-    signal_bytes_max: int = 8 * 1024 * 1024  # buffered per execution
-    workflows_max: int = 100_000  # registered ids; their definitions are in memory on every voter
-    loop_items_max: int = 1_000_000  # of one loop: as long as the longest list of the language
-    nesting_max: int = 16  # executions that start executions, counted from the outermost
-    executions_max: int = 200_000  # live ones, above which no execution starts another
+    write_window: int = 64
+    """Write attempts per queue that are logged before a slot is free; further ones wait. A crash leaves them in doubt,
+    like running writes."""
+    runner_kills_max: int = 3
+    """Number of times that a task may crash its runner before the task fails."""
+    dedupe_keep_s: float = 86_400.0
+    """Time for which an idempotency key is remembered. A later request with the same key starts a new execution."""
+    dedupe_keys_max: int = 1_000_000
+    """Maximum idempotency keys per tenant, about 250 bytes each. Starts with a new key are then rejected."""
+    journal_max: int = 200_000
+    """Maximum history entries per execution; beyond it, the execution fails. Sized at four times 10,000 loop items of 5
+    segments each."""
+    signals_max: int = 10_000
+    """Maximum unread signals per execution; further ones are rejected. Also the number of signal keys remembered for
+    deduplication."""
+    signal_bytes_max: int = 8 * 1024 * 1024
+    """Maximum total size of one execution's unread signals. Further signals are rejected."""
+    workflows_max: int = 100_000
+    """Maximum registered workflows, whose definitions every voter holds in memory. Further workflows are rejected."""
+    loop_items_max: int = 1_000_000
+    """Maximum items in one loop, equal to the workflow language's longest list. A larger loop fails with
+    `too_many_items`."""
+    nesting_max: int = 16
+    """Maximum nesting depth of sub-workflows. A step that would nest deeper fails with `limit_exceeded`."""
+    executions_max: int = 200_000
+    """Number of live executions at which starting a sub-workflow fails with a retryable `limit_exceeded` error."""
     keyed: KeyedLimits = KeyedLimits()
-    losses_max: int = 100  # a task that was lost this often, by whosever fault, fails
+    losses_max: int = 100
+    """Number of times that a task may be lost, for any reason, before it fails."""
     members: MembersLimits = MembersLimits()
     payloads: PayloadLimits = PayloadLimits()
     dead_letters: DeadLetterLimits = DeadLetterLimits()
-    paused_queues_max: int = 1_000  # names; people pause queues, not programs
-    breakers_max: int = 10_000  # that are not closed; about 500 bytes each
+    paused_queues_max: int = 1_000
+    """Maximum paused queues, sized for manual use. Further requests to pause a queue are rejected."""
+    breakers_max: int = 10_000
+    """Maximum open or half-open circuit breakers, about 500 bytes each. No further breaker can open."""
     vault: VaultLimits = VaultLimits()
     kv: KvLimits = KvLimits()
     usage: UsageLimits = UsageLimits()
     access: AccessLimits = AccessLimits()
-    loop_results_bytes_max: int = (
-        28 * 1024 * 1024
-    )  # of one loop: what a task link carries to the step behind it
+    loop_results_bytes_max: int = 28 * 1024 * 1024
+    """Maximum total size of one loop's results, which must fit in one task message. Beyond it, the loop fails with
+    `output_too_large`."""
     schedules: ScheduleLimits = ScheduleLimits()
     rights: RightsLimits = RightsLimits()
     requests: RequestLimits = RequestLimits()

@@ -28,14 +28,25 @@ TokenRole = Literal["voter", "worker", "any"]
 class MembersLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    members_max: int = 2_000  # nodes, down ones too: far above 100, below what gossip and the view can carry
-    member_bytes_max: int = 16 * 1024  # addresses, queues and labels of one member, encoded
-    tokens_max: int = 1_000  # that can still be used; made by people
-    token_note_chars_max: int = 500  # a sentence or two, shown by `token list`
-    removed_max: int = 100_000  # ids that are remembered as removed: some 100 bytes each
-    named_clients_max: int = 1_000  # made by people; all are in memory on every voter
-    named_client_name_chars_max: int = 1_000  # as long as the API takes a uid
-    named_clients_bytes_max: int = 8 * 1024 * 1024  # all names and specs together; in memory on every voter
+    members_max: int = 2_000
+    """Maximum nodes in the cluster, including those that are down; further joins are rejected. Stays within what gossip
+    can handle."""
+    member_bytes_max: int = 16 * 1024
+    """Maximum encoded size of one node's addresses, queues and labels. A node that exceeds it is rejected."""
+    tokens_max: int = 1_000
+    """Maximum valid join tokens, sized for manual use. Further tokens are rejected."""
+    token_note_chars_max: int = 500
+    """Maximum length of a join token's note, which `token list` shows. Longer notes are rejected."""
+    removed_max: int = 100_000
+    """Maximum IDs of removed nodes that are remembered, about 100 bytes each. The oldest is forgotten."""
+    named_clients_max: int = 1_000
+    """Maximum registered HTTP clients, which every voter holds in memory. Further registrations are rejected."""
+    named_client_name_chars_max: int = 1_000
+    """Maximum length of a registered HTTP client's name, matching the API's limit for a `uid`. Longer names are
+    rejected."""
+    named_clients_bytes_max: int = 8 * 1024 * 1024
+    """Maximum total size of registered HTTP clients, which every voter holds in memory. Registrations that would exceed
+    it are rejected."""
 
 
 class Paused(Struct, array_like=True, frozen=True):

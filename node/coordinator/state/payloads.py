@@ -42,10 +42,14 @@ DROPPED_PER_COMMAND_MAX: Final = 500
 class PayloadLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside of `apply`."""
 
-    count_max: int = 500_000  # about 300 bytes each in memory
-    bytes_max: int = 64 * 1024**3  # of all payloads; each voter has them all
-    size_max: int = 64 * 1024**2 + 1024  # of one: the codec's limit, and room for its head
-    history_keep_s: float = 7 * 86_400.0  # after the end of the last execution that referred to it
+    count_max: int = 500_000
+    """Maximum stored payloads, about 300 bytes of memory each. Further payloads are rejected."""
+    bytes_max: int = 64 * 1024**3
+    """Maximum total size of payloads, all of which every voter stores. Further payloads are rejected."""
+    size_max: int = 64 * 1024**2 + 1024
+    """Maximum size of one payload: the codec's limit plus space for a header. Larger payloads are rejected."""
+    history_keep_s: float = 7 * 86_400.0
+    """Time for which a payload is retained after the last execution that references it ends."""
 
 
 class PayloadRow(Struct, array_like=True):

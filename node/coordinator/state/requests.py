@@ -24,11 +24,13 @@ ENDS: Final = (DONE, "refused", "withdrawn", EXPIRED, "void")
 class RequestLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    waiting_max: int = 1_000  # of one tenant
-    ended_kept: int = (
-        1_000  # of one tenant: who agreed to what stays to be seen; the audit log has it for good
-    )
-    waiting_bytes_max: int = 64 * 1024 * 1024  # of one tenant: their bodies are in memory on every voter
+    waiting_max: int = 1_000
+    """Maximum pending change requests per tenant. Further change requests are rejected."""
+    ended_kept: int = 1_000
+    """Finished change requests retained per tenant, to show who approved what. Older ones remain in the audit log."""
+    waiting_bytes_max: int = 64 * 1024 * 1024
+    """Maximum total size of a tenant's pending change requests, which every voter holds in memory. Further ones are
+    rejected."""
 
 
 class Asked(Struct, array_like=True, frozen=True):

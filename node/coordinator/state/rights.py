@@ -18,7 +18,8 @@ ALL: Final = "*"
 class RightsLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    grants_max: int = 10_000  # of one tenant; 300 bytes each, in memory on every voter
+    grants_max: int = 10_000
+    """Maximum temporary role grants per tenant, 300 bytes each in every voter's memory. Further grants are rejected."""
 
 
 class RuleText(Struct, array_like=True, frozen=True):

@@ -41,10 +41,11 @@ def encode_usage(usage: Usage) -> bytes:
 class UsageLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    keep_days: int = 62  # two months: the one that is billed, and the one under way
-    rows_max: int = (
-        50_000  # about 300 bytes each; above, a tenant's further workflows share the row without a name
-    )
+    keep_days: int = 62
+    """Days for which usage data is retained, enough for the billed month and the current one."""
+    rows_max: int = 50_000
+    """Maximum usage rows (one per day and workflow), about 300 bytes each. A tenant's further workflows then share one
+    unnamed row."""
 
 
 class UsageRow(Struct, array_like=True):

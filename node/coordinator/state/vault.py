@@ -30,9 +30,13 @@ _OTHER_KIND: Final = {"secret": "link", "link": "secret"}
 class VaultLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
 
-    rows_per_tenant_max: int = 1_000  # made by people; all are in memory on every voter
-    rows_max: int = 100_000  # of all tenants
-    value_bytes_max: int = 64 * 1024 + 100  # a secret of 64 KiB: certificates with their chains fit
+    rows_per_tenant_max: int = 1_000
+    """Maximum secrets and data keys per tenant, which every voter holds in memory. Further ones are rejected."""
+    rows_max: int = 100_000
+    """Maximum secrets and data keys across all tenants. Further ones are rejected."""
+    value_bytes_max: int = 64 * 1024 + 100
+    """Maximum stored size of one secret; larger ones are rejected. Allows 64 KiB, enough for a certificate with its
+    chain."""
 
 
 class VaultRow(Struct, array_like=True, frozen=True):

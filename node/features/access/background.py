@@ -55,13 +55,17 @@ T = TypeVar("T")
 class AccessServiceSettings:
     """Numbers of the access to the API."""
 
-    remember_s: float = (
-        5.0  # a node without a replica asks the leader again: a revoked token is refused after it
-    )
-    remembered_max: int = 10_000  # tokens and ids that do not exist; some 300 bytes each
-    questions_per_s_max: int = 100  # for ids that are not known here: guessing must not keep the leader busy
-    patience_s: float = 5.0  # for a leader, before a request that nobody can judge is told 503
-    used_every_s: float = 60.0  # when tokens were last seen is told in one go
+    remember_s: float = 5.0
+    """Time for which a node without a replica caches a token lookup. A revoked token is rejected after this time."""
+    remembered_max: int = 10_000
+    """Maximum cached token lookups, including unknown IDs, about 300 bytes each. The oldest is evicted first."""
+    questions_per_s_max: int = 100
+    """Maximum lookups of uncached tokens per second, so that guessing cannot overload the leader. Further requests get
+    HTTP 503."""
+    patience_s: float = 5.0
+    """Time to wait for a leader to verify a token before the request gets HTTP 503."""
+    used_every_s: float = 60.0
+    """Interval at which a node reports recently used tokens to the leader, in one batch."""
 
 
 class _Find(Struct, frozen=True):

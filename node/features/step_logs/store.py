@@ -46,17 +46,20 @@ class StepLogSettings:
     """Bounds of what steps print; that of one attempt is the worker's `log_bytes_per_attempt_max`."""
 
     execution_bytes_max: int = 1024 * 1024
-    """Of one execution: more than people read, and one answer of the API."""
+    """Maximum size of one execution's step logs, sized to fit one API response. Further lines are dropped."""
     refusal_bytes_max: int = 32 * 1024
-    """Of what the steps of one execution were refused, beside that: some hundred things."""
+    """Additional log space per execution for denied step actions, enough for a few hundred. Further entries are
+    dropped."""
     bytes_max: int = 1024 * 1024 * 1024
-    """Of all together, on each voter's disk."""
+    """Maximum size of all step logs on each voter's disk. The logs of the oldest executions are deleted first."""
     keep_s: float = 30 * 86_400.0
-    """As long as the history."""
+    """Time for which step logs are retained, matching the default retention of the history."""
     outbox_bytes_max: int = 8 * 1024 * 1024
-    """On their way to the leader; more are dropped, and counted. While nobody leads they wait here."""
+    """Maximum size of log lines waiting to be sent to the leader, for example during an election. Further lines are
+    dropped and counted."""
     send_interval_s: float = 0.2
-    """Lines of this time go together: followers see them soon, and a chatty step costs five calls a second."""
+    """Interval at which log lines are sent in batches. Readers see lines promptly, and a verbose step costs five calls
+    per second."""
 
 
 class LogStore:
