@@ -117,7 +117,34 @@ nav: # An entry without a title uses the first heading of its page.
       - graphql.md
       - client.md
       - configuration.md
-      - Limits: limits.md
+      - Limits:
+          - limits.md
+          - reference/limits/node.md
+          - reference/limits/api.md
+          - reference/limits/graphql.md
+          - reference/limits/python-client.md
+          - reference/limits/coordinator.md
+          - reference/limits/state.md
+          - reference/limits/workers.md
+          - reference/limits/payloads.md
+          - reference/limits/observability.md
+          - reference/limits/access.md
+          - reference/limits/secrets.md
+          - reference/limits/approvals.md
+          - reference/limits/integrations.md
+          - reference/limits/authoring.md
+          - reference/limits/templates.md
+          - reference/limits/debugging.md
+          - reference/limits/replay.md
+          - reference/limits/bundles.md
+          - reference/limits/analytics.md
+          - reference/limits/cost.md
+          - reference/limits/optimization.md
+          - reference/limits/predictions.md
+          - reference/limits/membership.md
+          - reference/limits/network.md
+          - reference/limits/raft.md
+          - reference/limits/regions.md
       - metrics.md
       - compatibility.md
       - changelog.md
