@@ -1,6 +1,6 @@
-"""What MkDocs needs beside mkdocs.yml: pages that are made or lie outside docs/, and Markdown as GitHub reads it.
+"""MkDocs hooks that add generated pages and pages from outside docs/, and convert GitHub Markdown for the site.
 
-The pages in docs/ are written for people who read them in the repository, too; nothing there is there for MkDocs alone.
+The pages in docs/ are also read directly in the repository, so they contain no MkDocs-specific markup.
 """
 
 from __future__ import annotations
@@ -18,9 +18,8 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 ROOT: Final = Path(__file__).parent.parent
-sys.path.insert(
-    0, str(ROOT)
-)  # MkDocs is a command of its own, and the pages that are made come from the code
+# The OpenAPI page is generated from the code, which the mkdocs command does not have on its import path.
+sys.path.insert(0, str(ROOT))
 
 from tests.unit.docs.openapi import document  # noqa: E402
 
@@ -37,7 +36,7 @@ BESIDE: Final = {
     "packages/README.md": "packages/README.md",
     **PACKAGES,
 }
-"""Pages of the repository -> where they are on the site."""
+"""Maps the repository path of each page outside docs/ to its path on the site."""
 
 _LINK: Final = re.compile(r"(!?)\[([^\]]*)\]\(([^)#\s:]+)(#[^)]*)?\)")
 _FENCE: Final = re.compile(r"^ *(```|~~~)")
@@ -47,7 +46,7 @@ _CODE: Final = re.compile(r"`[^`]+`")
 
 
 def on_config(config: MkDocsConfig) -> MkDocsConfig:
-    """Each page in docs/features and each package has its place, without a line in mkdocs.yml."""
+    """Add the feature pages and package READMEs to the navigation, so that mkdocs.yml need not list them."""
     pages = sorted(f"features/{page.name}" for page in (ROOT / "docs" / "features").glob("[!R]*.md"))
     for section in config.nav or ():
         if "Features" in section:
@@ -73,7 +72,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Diagrams are drawn by the browser, with a copy of Mermaid that is part of the site."""
+    """Add the site's own copy of Mermaid to a page that has diagrams, so that the browser renders them."""
     if 'class="mermaid"' not in html:
         return html
     script = posixpath.relpath("assets/mermaid.tiny.js", posixpath.dirname(page.url) or ".")
@@ -81,23 +80,24 @@ def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -
 
 
 def decisions() -> Iterator[str]:
-    """A line for each, from their headings."""
+    """Yield a Markdown list item for each architecture decision record (ADR), based on its heading."""
     for path in sorted((ROOT / "docs" / "adr").glob("0*.md")):
         number, _, title = path.read_text().partition("\n")[0].removeprefix("# ").partition(": ")
         yield f"- [{number}]({path.name}): {title}\n"
 
 
 def for_site(markdown: str, place: str) -> str:
-    """The text of the file `place` of the repository, its links leading to pages of the site.
+    """Return the Markdown with its relative links rewritten to point to pages of the site.
 
-    A link to what is not on the site keeps its text only.
+    `place` is the path of the Markdown file in the repository. A link to a file or folder that is not on the site is
+    replaced with its text.
     """
 
     def led(link: re.Match[str]) -> str:
         image, text, target, anchor = link[1], link[2], link[3], link[4] or ""
         path = posixpath.normpath(posixpath.join(posixpath.dirname(place), target))
         if not (ROOT / path).exists():
-            return link[0]  # MkDocs tells of it
+            return link[0]  # MkDocs reports the broken link.
         if (ROOT / path / "README.md").is_file():
             path += "/README.md"
         if path in BESIDE:
@@ -111,7 +111,11 @@ def for_site(markdown: str, place: str) -> str:
 
 
 def spaced(markdown: str) -> str:
-    """As GitHub reads it: Python-Markdown wants an empty line before lists and tables, and four spaces in a list."""
+    """Convert GitHub Markdown so that Python-Markdown renders it the same way.
+
+    Python-Markdown needs a blank line before a list or table, and four spaces to indent a nested list. The conversion
+    also removes one-line HTML comments, and unescapes pipes in the inline code of tables.
+    """
     lines: list[str] = []
     fence = ""
     for line in markdown.splitlines():

@@ -51,8 +51,8 @@ class Settings:
 
     # Suspicion. With 5 x 0.5 s a killed member of 5 is dead within 3 to 5 s, one of 100 within 10 s.
     suspicion_mult: int = 5
-    """Multiplied by log10(members) and the probe period, gives the minimum time that a suspect has to refute a
-    suspicion. memberlist uses 4."""
+    """Minimum number of probe periods that a suspect has to refute a suspicion. Above 10 members, it is multiplied by
+    log10(members). memberlist uses 4."""
     suspicion_confirmations: int = 2
     """Confirmations that reduce the suspicion timeout to its minimum, as in memberlist. With 3, five members must all
     agree, and one lost message costs seconds."""
@@ -61,7 +61,8 @@ class Settings:
 
     # Dissemination.
     retransmit_mult: int = 4
-    """Multiplied by log10(members), gives the number of times that an update is sent. The default is memberlist's."""
+    """Multiplier for the number of times that an update is sent: this value times ceil(log10(members + 1)), but at
+    least `retransmit_min`. The default is memberlist's."""
     retransmit_min: int = 12
     """Minimum times that an update is sent. With memberlist's 4, small clusters miss refutations under heavy loss and
     declare live members dead."""

@@ -209,7 +209,8 @@ class Settings:
     waiters_max: int = 100_000
     """Maximum clients waiting for results at once. Further requests to wait are rejected."""
     list_limit_max: int = 1_000
-    """Maximum items in one page of a list, a few hundred KiB of JSON. Larger page sizes are reduced to this."""
+    """Maximum items that the leader returns in one page of a list, a few hundred KiB of JSON. Most API routes reject a
+    `limit` above 500."""
     token_ttl_s_max: float = 366 * 86_400.0
     """Maximum lifetime of a join token, so that a forgotten token eventually expires. Longer lifetimes are rejected."""
     history_page_bytes_max: int = 2 * MIB
