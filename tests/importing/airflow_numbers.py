@@ -85,10 +85,10 @@ def numbers() -> Numbers:
         compared_with="Airflow's `DagBag`",
         table=_TABLE,
         notes=[
-            "A stub fails until you implement it, and it cannot skip its task. The importer does not read "
-            "modules that the file imports, and reports calls into them. A file can be up to 1 MiB, and take "
-            f"up to {WORK_MAX:,} evaluation steps.",
-            "Strings with names such as `password` or `token` are removed, including from the comments in "
+            "A Python task becomes a stub that fails until you implement it. A stub cannot skip its task. "
+            "The importer does not read modules that the file imports, and reports calls into them. "
+            f"A file can be up to 1 MiB, and take up to {WORK_MAX:,} evaluation steps.",
+            "Airflow strings with names such as `password` or `token` are removed, including from the comments in "
             "stubs. Secrets with other names are not detected.",
             f"The {len(dags)} imported example DAGs have the same {sum(map(len, dags))} tasks as in Airflow, "
             f"with the same order, trigger rules and retries. In custom DAGs, {run} tasks downstream of "

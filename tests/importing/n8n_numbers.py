@@ -49,12 +49,12 @@ TABLE = [
     Row("Other node types and options, newer versions, other backward edges", "not_carried_over"),
 ]
 NOTES = [
-    "Each trigger becomes a workflow. A step's result is a list of `{json}` items, which is empty if "
+    "Each n8n trigger becomes a workflow. A step's result is a list of `{json}` items, which is empty if "
     "n8n would not run the node. A node that was not carried over fails when an item reaches it. The "
     "workflow's result is the `json` of the items from the last node that ran. Pinned data is not "
     "imported.",
-    "Literal fields, and comparisons of a field with a value, become native expressions. Everything "
-    "else runs as JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and "
+    "In n8n nodes, literal fields and comparisons of a field with a value become native expressions. "
+    "Everything else runs as JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and "
     "`$('Node')`, including its paired `item`. Unlike in n8n, an undefined name fails the step. The "
     "limits of `javascript.run` apply to all items of a step together: 10 s unless you raise "
     "`time_limit`, and a result of 8 MiB.",

@@ -72,7 +72,7 @@ def numbers() -> Numbers:
         compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
         notes=[
-            f"The example flows have {len(workflows)} entry points, of which {whole} import completely. The "
+            f"The Node-RED examples have {len(workflows)} entry points, of which {whole} import completely. The "
             f"other {len(workflows) - whole} reach a node that is not carried over. The tests do not run those"
             " in Node-RED, or anything downstream of `status` and `complete`. Requests go to a local server. "
             "Message IDs, times and stack traces are not compared, and neither is time-based grouping for "

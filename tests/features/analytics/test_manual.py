@@ -1,4 +1,4 @@
-"""docs/analytics.md says what is there."""
+"""The analytics pages list the real columns and gaps, and their queries run."""
 
 import re
 
@@ -6,9 +6,11 @@ from node.features.analytics.inquiries import Select
 from node.features.analytics.schema import TABLES, Rows
 from node.inquiry import WHY_MISSING
 from tests.features.analytics.rig import tables_with
-from tests.unit.docs.analytics import DOCUMENT, renewed
+from tests.unit.docs.analytics import DOCS, DOCUMENT, renewed
 
 TEXT = DOCUMENT.read_text()
+GUIDE = (DOCS / "analytics.md").read_text()
+STORAGE = (DOCS / "operations" / "analytics-storage.md").read_text()
 
 
 def test_it_has_every_column_as_the_schema_has_it():
@@ -17,11 +19,11 @@ def test_it_has_every_column_as_the_schema_has_it():
 
 
 def test_it_explains_every_kind_of_gap():
-    assert [why for why in WHY_MISSING if f"| `{why}` |" not in TEXT] == []
+    assert [why for why in WHY_MISSING if f"| `{why}` |" not in STORAGE] == []
 
 
 def test_its_queries_run(tmp_path):
-    queries = re.findall(r"```sql\n(.*?)```", TEXT, re.DOTALL) + re.findall(r'analytics sql "([^"]*)"', TEXT)
+    queries = re.findall(r"```sql\n(.*?)```", GUIDE, re.DOTALL) + re.findall(r'analytics sql "([^"]*)"', GUIDE)
     assert len(queries) >= 4
     with tables_with(tmp_path, Rows()) as tables:
         for sql in queries:
