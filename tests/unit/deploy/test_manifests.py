@@ -262,7 +262,7 @@ def test_no_machine_is_given_two_nodes_that_vote() -> None:
 
 
 def test_the_way_out_for_few_machines_that_the_docs_name_removes_that_rule() -> None:
-    page = (DEPLOY.parent / "docs" / "installing.md").read_text()
+    page = (DEPLOY.parent / "docs" / "operations" / "kubernetes.md").read_text()
     [operations] = re.findall(r"kubectl -n thaiyyal patch statefulset thaiyyal --type json -p '(.*)'", page)
     [operation] = json.loads(operations)
     *way, last = operation["path"].strip("/").split("/")
