@@ -36,7 +36,7 @@ def test_an_untouched_export_holds_and_says_what_is_in_it(lines, authorities, id
 
 
 def test_the_hash_can_be_computed_from_the_lines_with_nothing_but_sha256(lines):
-    """What docs/features/audit.md tells others who write a verifier."""
+    """What docs/reference/audit-log.md tells others who write a verifier."""
     hash = START
     for line in lines[1:-1]:
         text = line.partition(b'"record":')[2].removesuffix(b"}\n")

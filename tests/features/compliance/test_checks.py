@@ -36,7 +36,7 @@ from tests.features.erasure.rig import MovedClock
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import running
 
-MANUAL = Path(__file__).resolve().parents[3] / "docs/features/compliance.md"
+MANUAL = Path(__file__).resolve().parents[3] / "docs/reference/compliance-checks.md"
 
 
 def renewed(text):

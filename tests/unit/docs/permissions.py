@@ -1,4 +1,4 @@
-"""The table of permissions in docs/features/access.md, made from the code: `python -m tests.unit.docs.permissions`."""
+"""Generates the table in docs/reference/permissions.md: `python -m tests.unit.docs.permissions`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.api.router import Route
 from node.features.api import routes
 from node.rights.permissions import ROLES, RULES
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "features" / "access.md"
+DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "reference" / "permissions.md"
 _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permissions -->)", re.DOTALL)
 
 

@@ -22,7 +22,8 @@ __all__ = ["command"]  # a fixture
 DOCS: Final = Path(__file__).parents[3] / "docs"
 GUIDE: Final = (DOCS / "how-to" / "four-eyes.md").read_text()
 _BLOCK: Final = re.compile(r"```cedar\n(.*?)```", re.DOTALL)
-RULES: Final = _BLOCK.findall((DOCS / "features" / "access.md").read_text())
+STEP_PERMISSIONS: Final = (DOCS / "security" / "step-permissions.md").read_text()
+RULES: Final = _BLOCK.findall((DOCS / "security" / "rbac.md").read_text() + STEP_PERMISSIONS)
 PEOPLE: Final = {"ada": "admins", "art": "authors", "fay": "finance"}
 NOW: Final = 1_000_000.0
 REFUND, PAYOUT, OTHER = (Thing("Workflow", name) for name in ("refund", "payout", "other"))
@@ -61,8 +62,7 @@ def test_the_examples_decide_as_the_page_says(
 async def test_why_says_of_a_step_what_the_page_shows(
     command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (DOCS / "features" / "access.md").read_text()
-    shown = re.findall(r"^\$ thaiyyal-node (access why refund/.*)\n(.*\n)", page, re.MULTILINE)
+    shown = re.findall(r"^\$ thaiyyal-node (access why refund/.*)\n(.*\n)", STEP_PERMISSIONS, re.MULTILINE)
     assert len(shown) == 2
     (tmp_path / "shop.cedar").write_text("".join(RULES[4:]))
     async with deciding(tmp_path) as node:
