@@ -4,7 +4,9 @@ site_name: Thaiyyal Node
 site_description: A durable workflow engine with a visual editor, which runs as one program with no database or broker.
 docs_dir: docs
 site_dir: build/site
-exclude_docs: hooks.py
+exclude_docs: |
+  hooks.py
+  search_query.js
 hooks: [docs/hooks.py]
 
 nav: # An entry without a title uses the first heading of its page.
@@ -19,28 +21,52 @@ nav: # An entry without a title uses the first heading of its page.
       - Build workflows:
           - how-to/pay-once.md
           - how-to/approval.md
+          - guides/approval-reminders.md
           - how-to/fan-out.md
           - how-to/files.md
           - how-to/database.md
+          - guides/step-resources.md
+      - Triggers:
           - how-to/schedule.md
+          - guides/webhooks.md
+          - guides/failure-notifications.md
+      - Templates:
           - templates.md
+          - guides/update-from-template.md
+          - guides/publish-templates.md
+          - guides/template-catalogues.md
       - Test and release:
           - how-to/test-a-workflow.md
+          - guides/editor-testing.md
           - how-to/try-a-change.md
           - replay.md
+          - guides/canary-release.md
           - how-to/release-code.md
       - Debug:
           - how-to/why-it-waits.md
           - how-to/find-a-wrong-value.md
           - debugging.md
+          - guides/fork-an-execution.md
           - breakpoints.md
           - editor.md
           - bundles.md
       - Analyze and optimize:
           - analytics.md
+          - guides/slow-workflows.md
+          - guides/slos.md
+          - guides/process-mining.md
           - how-to/query-elsewhere.md
           - optimizing.md
+          - guides/automatic-optimization.md
           - predictions.md
+      - Cost:
+          - cost.md
+          - guides/budgets.md
+          - guides/right-sizing.md
+      - Web console:
+          - guides/console-debugging.md
+          - guides/console-workflows.md
+          - guides/console-administration.md
       - Migrate:
           - importing.md
           - migration.md
@@ -64,19 +90,29 @@ nav: # An entry without a title uses the first heading of its page.
       - operations/networking.md
       - operations/reverse-proxy.md
       - operations/systemd.md
+      - operations/docker.md
+      - operations/kubernetes.md
       - operations/adding-nodes.md
       - operations/removing-nodes.md
       - operations/upgrades.md
       - operations/backpressure.md
       - operations/clocks.md
       - operations/data-directory.md
+      - operations/analytics-storage.md
+      - operations/resource-limits.md
+      - operations/spot-nodes.md
       - observability.md
       - runbooks.md
       - regions.md
-      - cost.md
+      - operations/multi-region-deployment.md
       - what-if.md
   - Security and compliance:
       - security.md
+      - security/sso.md
+      - security/rbac.md
+      - security/step-permissions.md
+      - security/encryption-at-rest.md
+      - security/access-reviews.md
       - how-to/four-eyes.md
       - how-to/hand-out-data.md
       - how-to/erase-a-person.md
@@ -117,6 +153,39 @@ nav: # An entry without a title uses the first heading of its page.
       - graphql.md
       - client.md
       - configuration.md
+      - reference/installation.md
+      - Authoring:
+          - reference/console.md
+          - reference/editor.md
+          - reference/workflow-validation.md
+          - reference/git.md
+          - reference/template-format.md
+      - Triggers, approvals and integrations:
+          - reference/schedules.md
+          - reference/triggers.md
+          - reference/approvals.md
+          - reference/connections.md
+          - reference/package-runtime.md
+      - Testing and releases:
+          - reference/test-runs.md
+          - reference/sample-files.md
+          - reference/replay.md
+          - reference/canary-analysis.md
+          - reference/migrations.md
+      - Debugging:
+          - reference/time-travel.md
+          - reference/breakpoints.md
+          - reference/debug-bundles.md
+      - Analytics:
+          - reference/analytics-tables.md
+          - reference/optimization-rules.md
+      - Security:
+          - reference/permissions.md
+          - reference/access-rules.md
+          - reference/change-requests.md
+          - reference/secret-stores.md
+          - reference/audit-log.md
+          - reference/compliance-checks.md
       - Limits:
           - limits.md
           - reference/limits/node.md
@@ -180,7 +249,10 @@ extra:
   polyfills: [assets/iframe-worker.js] # lets the search work without a server
 
 plugins:
-  - search
+  - search: # docs/search_query.js prepares queries for this index.
+      separator: '&#?\w+;|[\s\-/.,:;!?()\[\]{}"''`=*+~^|]+'
+      pipeline: [stopWordFilter, stemmer]
+      fields: {title: {boost: 3}} # With the default of 1000, one common word in a title outranks every other match.
   - offline
 
 markdown_extensions:

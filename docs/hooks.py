@@ -38,6 +38,9 @@ BESIDE: Final = {
 }
 """Maps the repository path of each page outside docs/ to its path on the site."""
 
+_BACKGROUND: Final = ("adr/", "asvs.md", "changelog.md", "openapi.md", "reference/limits/", "threat-model.md")
+"""Pages that mention many topics in passing. The search lists them after the pages that explain a topic."""
+
 _LINK: Final = re.compile(r"(!?)\[([^\]]*)\]\(([^)#\s:]+)(#[^)]*)?\)")
 _FENCE: Final = re.compile(r"^ *(```|~~~)")
 _ITEM: Final = re.compile(r"^( *)([-*]|\d+\.) ")
@@ -68,6 +71,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         markdown = for_site(markdown, f"docs/{page.file.src_uri}")
     if page.file.src_uri == "adr/README.md":
         markdown += "\n" + "".join(decisions())
+    if page.file.src_uri.startswith(_BACKGROUND):
+        page.meta["search"] = {"boost": 0.4}
     return spaced(markdown)
 
 
@@ -77,6 +82,12 @@ def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -
         return html
     script = posixpath.relpath("assets/mermaid.tiny.js", posixpath.dirname(page.url) or ".")
     return f'{html}\n<script src="{script}"></script>'
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    """Put search_query.js in front of the theme's search worker."""
+    [worker] = Path(config.site_dir).glob("assets/javascripts/workers/search.*.js")
+    worker.write_bytes((ROOT / "docs" / "search_query.js").read_bytes() + worker.read_bytes())
 
 
 def decisions() -> Iterator[str]:

@@ -45,7 +45,11 @@ class Snippet:
     payload: Any
 
 
-GUIDES = [page for folder in ("how-to", "features") for page in sorted((DOCS / folder).glob("*.md"))]
+GUIDES = [
+    page
+    for folder in ("how-to", "guides", "features", "security")
+    for page in sorted((DOCS / folder).glob("*.md"))
+]
 TEXTS = [page.read_text() for page in (*PAGES, *GUIDES)]
 SNIPPETS = [
     Snippet(kind, marker, read_source(block, form).value)

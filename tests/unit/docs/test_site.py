@@ -11,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from tests.browser.conftest import browser, playwright  # noqa: F401
 from tests.unit.docs.openapi import kind, page
 
 ROOT: Final = Path(__file__).parents[3]
@@ -46,6 +47,25 @@ def test_pages_are_read_as_on_github(site: Path) -> None:
     assert "<!-- runs" not in language
     assert "an array of {when, output_path, is_default}" in language
     assert 'href="changelog.html"' in (site / "index.html").read_text()
+
+
+def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None:  # noqa: F811
+    """The site is opened from its folder, as `make docs` suggests."""
+    titles = {
+        "How do I set up SSO with Okta?": "SSO",
+        "Can I do a canary release?": "canary release",
+        "How do I start a workflow from a Kafka topic?": "Kafka",
+        "Why is my workflow stuck?": "is stuck",
+        "autosca": "Autoscaling",
+    }
+    with browser.new_page() as tab:
+        tab.goto((site / "index.html").as_uri())
+        for question, title in titles.items():
+            search = tab.get_by_role("textbox", name="Search")
+            search.fill(question)
+            search.press("End")  # The theme searches when a key is released.
+            first = tab.locator(".md-search-result__item h1").first
+            playwright.expect(first).to_contain_text(title, ignore_case=True, timeout=120_000)
 
 
 def test_no_sentence_of_a_sequence_diagram_is_cut() -> None:
