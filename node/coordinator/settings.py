@@ -23,8 +23,7 @@ class Settings:
     """Limits that this node replicates to the cluster when it becomes the leader."""
 
     executions_live_max: int = 200_000
-    """Maximum live executions, about 2 KiB each without values; further starts are rejected. A restart with 100,000
-    takes 15 s."""
+    """Maximum live executions, about 2 KiB each without values; further starts are rejected."""
     tasks_queued_max: int = 500_000
     """Maximum tasks that are ready and waiting for a worker. Further starts are rejected."""
     clients_waiting_min: int = 50
