@@ -18,15 +18,19 @@ _HEAD: Final = """\
 
 <!-- Made from node/telemetry/metrics.py by `python -m tests.unit.docs.metrics`; do not edit. -->
 
-Every node has them at `GET /metrics`, in Prometheus' text format. *Who tells*:
+Every node serves metrics at `GET /metrics`, in Prometheus' text format. The *who tells* column shows which nodes report
+a metric:
 
-- `node`: each node about itself;
-- `voter`: every node that holds the log, the same as far as it has applied it: take `max`, not `sum`;
-- `leader`: the one that leads; the gauges of the others are 0, their counters stand still: take `sum`.
+- `node`: Each node reports its own value.
+- `voter`: Every node that stores the Raft log reports the same cluster-wide value, unless it lags behind. Aggregate
+  with `max`, not `sum`.
+- `leader`: Only the leader updates the metric. On other nodes, gauges are 0 and counters do not increase. Aggregate
+  with `sum`.
 
-Beside these there are `process_…` and `python_…` of the node's own process.
+Each node also reports `process_…` and `python_…` metrics about its own process.
 
-Label values are bounded: routes are patterns, and of more than 100 queues the smallest are told together as `other`.
+The number of label values is limited. HTTP routes are labelled by their pattern, not by the actual path. If there are
+more than 100 queues, the smallest are summed under the label value `other`.
 """
 
 
