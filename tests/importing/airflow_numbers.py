@@ -85,9 +85,11 @@ def numbers() -> Numbers:
         compared_with="Airflow's `DagBag`",
         table=_TABLE,
         notes=[
-            "A Python task becomes a stub that fails until you implement it. A stub cannot skip its task. "
+            "An Airflow task that is written in Python becomes a stub function, which fails until you "
+            "implement it. The function cannot mark its task as skipped. "
             "The importer does not read modules that the file imports, and reports calls into them. "
-            f"A file can be up to 1 MiB, and take up to {WORK_MAX:,} evaluation steps.",
+            "A DAG file can be up to 1 MiB, and the importer evaluates its Python code "
+            f"for at most {WORK_MAX:,} operations.",
             "Airflow strings with names such as `password` or `token` are removed, including from the comments in "
             "stubs. Secrets with other names are not detected.",
             f"The {len(dags)} imported example DAGs have the same {sum(map(len, dags))} tasks as in Airflow, "

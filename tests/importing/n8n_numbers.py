@@ -62,7 +62,8 @@ NOTES = [
     "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
     "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "
     "failure. A response that is a single JSON number or string goes into the `data` field.",
-    "The tests compare the items at every output outside loops, the result, the failing node, and the"
+    "The importer's tests compare each imported workflow with the original in n8n. "
+    "They compare the items that each node outputs outside loops, the result, the failing node, and the"
     " requests that a server receives. MySQL, email, Slack and schedule times are not compared with "
     "n8n.",
 ]

@@ -73,8 +73,9 @@ def numbers() -> Numbers:
         table=TABLE,
         notes=[
             f"The Node-RED examples have {len(workflows)} entry points, of which {whole} import completely. The "
-            f"other {len(workflows) - whole} reach a node that is not carried over. The tests do not run those"
-            " in Node-RED, or anything downstream of `status` and `complete`. Requests go to a local server. "
+            f"other {len(workflows) - whole} reach a node that cannot be converted. "
+            "The importer's tests compare the imported flows with Node-RED, except for those incomplete "
+            "flows and anything downstream of `status` and `complete` nodes. Requests go to a local server. "
             "Message IDs, times and stack traces are not compared, and neither is time-based grouping for "
             f"{len(cases.BY_THE_CLOCK)} entry points. Another {len(FLOWS)} custom flows cover subflows, catch "
             "nodes, context and quoting.",

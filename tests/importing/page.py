@@ -45,8 +45,9 @@ def _summary(engines: list[Numbers]) -> Iterator[str]:
     yield from ("", "## Test coverage", "")
     yield _wrapped(
         "The tests in `tests/importing` import the files below and compare the results with the original engines. "
-        "A file is *complete* if all its constructs are carried over. The next three columns count constructs, and "
-        "*Matching* counts the runs or files that give the reference result."
+        "A file is *complete* if all its constructs (nodes, states, tasks and settings) can be converted. "
+        "The next three columns count constructs, and "
+        "*Matching* counts the runs or files whose result agrees with the source in the *Reference* column."
     )
     yield ""
     yield _row("Engine", "Files", "Complete", *_VERDICTS.values(), "Matching", "Reference")

@@ -78,10 +78,12 @@ def numbers() -> Numbers:
         compared_with="The expected outputs of the scenarios",
         table=TABLE,
         notes=[
-            "The importer reads version 1.0, and rejects 0.8, which is a different language. The workflow "
+            "The importer reads version 1.0 of the Serverless Workflow specification, "
+            "and rejects 0.8, which is a different language. The workflow "
             "input must be an object.",
-            "The tests run every conformance scenario. A local server replaces the Swagger Petstore and "
-            "httpbin, so the real responses of these services are not compared. The examples specify no "
-            "outputs.",
+            "The importer's tests run every scenario of the Serverless Workflow conformance kit. "
+            "A local server replaces the Swagger Petstore and "
+            "httpbin, so the real responses of these services are not compared. "
+            "The specification's example workflows give no expected outputs to compare.",
         ],
     )

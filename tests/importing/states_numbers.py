@@ -65,19 +65,25 @@ def numbers() -> Numbers:
         compared_with="The interpreter in `moto`",
         table=_TABLE,
         notes=[
-            "The state machine's input is the execution's inputs. If it is not an object, pass it as the only"
-            " input, named `$`: `-i '$=[1, 2]'`. In a Choice rule, a value of another type does not match, "
+            "An imported state machine receives the execution's inputs as its input. "
+            "If that input is not an object, pass it as the only"
+            " input, named `$`: `-i '$=[1, 2]'`. In a Choice rule, a comparison with "
+            "a value of the wrong type does not match, "
             "and a missing `Variable` is an error. A failing path or function raises `States.Runtime`, which "
             "Retry and Catch do not handle.",
-            "Engine-generated `Cause` messages have different wording, and Step Functions quotas do not "
+            "In an imported state machine, the `Cause` messages of built-in errors are worded "
+            "differently than in AWS Step Functions, and Step Functions quotas do not "
             "apply. As in Step Functions, a definition with an unreachable state is rejected.",
-            f"The tests compare {runs} runs with `moto`, using {len(paths) - len(CANNOT_RUN)} public "
+            f"The importer's tests compare {runs} runs of imported state machines "
+            f"with the AWS emulator `moto`, using {len(paths) - len(CANNOT_RUN)} public "
             f"definitions and {len(OWN)} custom ones. Nothing is compared with AWS itself. Both sides use the "
             "same mock for all services, and `moto` uses npm's `jsonata` because it has no evaluator. "
             "`http:invoke`, nested state machines and time limits are tested without `moto`. These "
             f"definitions are not run: {not_run}.",
-            f"In {len(RIGHT)} runs, `moto` deviates from the specification or the Step Functions manual, so "
-            "the test specifies the result. `MOTO_DIFFERS` in `tests/importing/states_cases.py` lists these "
+            f"In {len(RIGHT)} test runs, the AWS emulator `moto` deviates from the "
+            "Amazon States Language specification or the Step Functions manual, so "
+            "the test states the expected result instead of taking it from `moto`. "
+            "`MOTO_DIFFERS` in `tests/importing/states_cases.py` lists these "
             "cases.",
         ],
     )
