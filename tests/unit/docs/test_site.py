@@ -56,7 +56,7 @@ def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None: 
         "Can I do a canary release?": "canary release",
         "How do I start a workflow from a Kafka topic?": "Kafka",
         "Why is my workflow stuck?": "is stuck",
-        "autosca": "Autoscaling",
+        "runbo": "runbooks",
     }
     with browser.new_page() as tab:
         tab.goto((site / "index.html").as_uri())
@@ -65,7 +65,7 @@ def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None: 
             search.fill(question)
             search.press("End")  # The theme searches when a key is released.
             first = tab.locator(".md-search-result__item h1").first
-            playwright.expect(first).to_contain_text(title, ignore_case=True, timeout=120_000)
+            playwright.expect(first).to_contain_text(title, ignore_case=True, timeout=60_000)
 
 
 def test_no_sentence_of_a_sequence_diagram_is_cut() -> None:
