@@ -23,7 +23,9 @@ def test_it_explains_every_kind_of_gap():
 
 
 def test_its_queries_run(tmp_path):
-    queries = re.findall(r"```sql\n(.*?)```", GUIDE, re.DOTALL) + re.findall(r'analytics sql "([^"]*)"', GUIDE)
+    queries = re.findall(r"```sql\n(.*?)```", GUIDE, re.DOTALL) + re.findall(
+        r'analytics sql "([^"]*)"', GUIDE
+    )
     assert len(queries) >= 4
     with tables_with(tmp_path, Rows()) as tables:
         for sql in queries:
