@@ -109,6 +109,7 @@ class StepError(Struct, frozen=True, array_like=True):
     item: str = ""
     path: tuple[int, ...] = ()
     place: str = ""
+    in_doubt: bool | None = None  # whether a write may have taken effect; None: `code` decides. From level 20
 
 
 class Ask(Struct, frozen=True, array_like=True):

@@ -55,8 +55,10 @@ def opened(folder, level, *, data="data", now=samples.OPENED_AT):
             node.kill()
 
 
-def test_every_feature_level_has_a_sample():
-    assert list(range(1, LEVEL + 1)) == LEVELS
+def test_every_released_feature_level_has_a_sample():
+    """The newest level gets its sample when it is released, because its formats may change until then."""
+    assert list(range(1, max(RELEASED) + 1)) == LEVELS
+    assert LEVEL - max(RELEASED) in (0, 1)
 
 
 @pytest.mark.parametrize("level", LEVELS)

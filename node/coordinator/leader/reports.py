@@ -19,7 +19,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.results import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL
+from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL, LEVEL_0_23
 from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
 from node.coordinator.state.usage import kind_of
 from node.worker.messages import Lost as LostOutcome
@@ -201,6 +201,10 @@ class Reporting:
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
         if result.error is not None and result.error.item and self._leader.cluster_level < 2:
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
+        if result.error is not None and self._leader.cluster_level < LEVEL_0_23:
+            result = msgspec.structs.replace(
+                result, error=msgspec.structs.replace(result.error, in_doubt=None)
+            )
         if self._placing.ways.is_spread and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)
             result = self._placing.with_way(result, ready, worker, idle_s)

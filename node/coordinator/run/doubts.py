@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from node.coordinator.run.write_errors import UNKNOWN_OUTCOME
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope
 from workflow.messages import StepError
@@ -14,24 +15,6 @@ from workflow.messages import StepError
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
-_LEAVES_DOUBT: Final = frozenset(
-    {
-        "cancelled",
-        "http_bad_json",
-        "http_failed",
-        "internal",
-        "out_of_memory",
-        "outcome_unknown",
-        "output_too_large",
-        "result_invalid",
-        "result_not_encodable",
-        "result_not_stored",
-        "timeout",
-        "too_deep",
-        "value_too_large",
-    }
-)
-"""Codes after which nobody knows, or after which it certainly took effect. Another one is another rule of `apply`."""
 _NOT_SENT: Final = frozenset(
     {
         "limit_exceeded",
@@ -96,7 +79,7 @@ def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
         or (error.code in _NOT_MADE and level >= 10)
         or (error.code in _NOT_CONNECTED and level >= 11)
     )
-    return level >= 3 and (error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent))
+    return level >= 3 and (error.code in UNKNOWN_OUTCOME or (attempt.is_unsure and is_silent))
 
 
 def is_still_away(attempt: Attempt, error: StepError) -> bool:

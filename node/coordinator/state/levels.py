@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from node.coordinator.state.members import Member
 from node.errors import Conflict, ThaiyyalError, Unavailable
 
-LEVEL: Final = 19
+LEVEL: Final = 20
 """The highest level that fields and rules need. 1: everything that release 0.1.0 knows. 2: new fields of commands and
 rows, which say so where they are; until the cluster has it they keep their defaults. Values of new kinds, too: until
 then they are written as 0.1.0 knows them (codec.for_older). 3: rules for loops that fail and go on, and for loops that
@@ -34,7 +34,7 @@ queries, imported logs. 14: steps with `resources`; what attempts occupy and met
 processors and memory, shares, prices and budgets. 15: executions are recorded (run/recording.py), and forked from any
 event. 16: catalogues of templates; trials on samples (workflow/trials/sampled.py). 17: breakpoints
 (run/breakpoints.py). 18: suggestions and their trials; attempts that read record a hash of their input. 19:
-regions: their rows, drains and drills; steps that name one."""
+regions: their rows, drains and drills; steps that name one. 20: all formats and rules that version 0.23 adds."""
 GRAPHQL_LEVEL: Final = 12
 ANALYTICS_LEVEL: Final = 13
 COST_LEVEL: Final = 14
@@ -43,6 +43,7 @@ TEMPLATES_LEVEL: Final = 16
 BREAKPOINTS_LEVEL: Final = 17
 OPTIMIZING_LEVEL: Final = 18
 REGIONS_LEVEL: Final = 19
+LEVEL_0_23: Final = 20
 
 
 class LevelUnknown(ThaiyyalError):
