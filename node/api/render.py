@@ -25,6 +25,7 @@ from node.coordinator.engine import (
     WorkflowView,
     usage_object,
 )
+from node.coordinator.operations import WriteView
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.waited import waited_in, with_waited
 from node.values.names import with_names
@@ -201,8 +202,22 @@ def step_object(step: StepView) -> dict[str, Any]:
         "started_at": time_or_null(step.started_at),
         "finished_at": time_or_null(step.finished_at),
         "error": None if step.error is None else error_object(step.error),
+        "in_doubt": step.in_doubt,
         "waits_for": step.waits_for,
         "usage": None if step.usage is None else usage_object(step.usage),
+    }
+
+
+def write_object(write: WriteView) -> dict[str, Any]:
+    """A write that is in doubt, or that a retry would send."""
+    return {
+        "execution_id": write.execution_id,
+        "step": write.step,
+        "path": list(write.path),
+        "in_doubt": write.in_doubt,
+        "key": write.key or None,
+        "retry_key": write.retry_key or None,
+        "resolve": write.resolve or None,
     }
 
 

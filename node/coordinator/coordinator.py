@@ -30,6 +30,7 @@ from node.coordinator.leader import reads as reading
 from node.coordinator.leader import registry, roster, scrubbing, sparing
 from node.coordinator.leader import starts as starting
 from node.coordinator.leader.calls import Call, refusal_error
+from node.coordinator.leader.child_continuation import ChildContinuation
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.operations import Operating
 from node.coordinator.leader.proposals import Log, node_error
@@ -38,6 +39,7 @@ from node.coordinator.leader.scheduler import key_of
 from node.coordinator.leader.signals import At, Signalling
 from node.coordinator.leader.views import status_of
 from node.coordinator.leader.why import explain, explain_ended
+from node.coordinator.leader.write_report import report_writes, with_writes
 from node.coordinator.operations import Operation, Why
 from node.coordinator.replay.process.host import Replays
 from node.coordinator.replica import Replica
@@ -46,6 +48,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Effects, Refused
 from node.coordinator.state.levels import too_early
 from node.coordinator.state.payloads import DROPPED_PER_COMMAND_MAX, Payloads, PayloadView
+from node.coordinator.state.program import Program
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import (
     AttemptKey,
@@ -144,6 +147,8 @@ class Coordinator:
             packages=lambda: self.replica.state.packages.shelf,
         )
         self._operating = Operating(self)
+        self._child_continuation = ChildContinuation(self)
+        self._leader.on_office.append(self._child_continuation.on_office)
         self.replays = Replays(self)
         """What is computed from recordings."""
         self.rights = Rights(lambda: self.replica.state, self.clock, self.cluster_clock)
@@ -348,6 +353,8 @@ class Coordinator:
 
     def _applied(self, batch: c.Batch[Any], fx: Effects) -> None:
         self._leader.applied(batch, fx)
+        if fx.ended_children and self._leader.is_leading:
+            self._child_continuation.add(fx.ended_children)
         if self.replica.state.payloads.revision != self._payloads_seen:
             self._payloads_seen = self.replica.state.payloads.revision
             self._loop.call_soon(self._tell_payloads)
@@ -556,11 +563,13 @@ class Coordinator:
         """As it is now. Raises NotFound."""
         x = self._live(execution_id)
         if x is None:
-            return explain_ended((await self._ended(execution_id))[0])
+            ended, plan = await self._ended(execution_id)
+            return with_writes(explain_ended(ended), await report_writes(self, ended, Program(plan)))
         view = replace(
             self._leader.view(), approvers=self.signalling.approvers, awaited_by=self.signalling.awaited_by
         )
-        return explain(self.replica.state, x, view, status_of(x, self._is_running))
+        why = explain(self.replica.state, x, view, status_of(x, self._is_running))
+        return with_writes(why, await report_writes(self, x, self.state.definitions[x.plan].program))
 
     async def operate(self, execution_id: str, operation: Operation, *, key: str = "") -> ExecutionView:
         """Durable when it returns; a repetition under the same key changes nothing. Raises NotFound, Conflict with what

@@ -124,6 +124,7 @@ class StepView(Struct, frozen=True, kw_only=True, array_like=True):
     error: StepError | None = None
     waits_for: str | None = None
     usage: Usage | None = None  # of all its attempts, and of the steps that ran in one task with it
+    in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
 
 
 class SignalView(Struct, frozen=True, array_like=True):

@@ -28,7 +28,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Accepted, Effects, Ready, TimerSet
 from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.state import AttemptKey, Execution, Stage, State
+from node.coordinator.state.state import AttemptKey, Execution, Stage, State, encode_execution
 from workflow.messages import SegmentResult, StepError, Task
 
 AT_ONCE_MAX: Final = 100
@@ -78,6 +78,7 @@ class InProcess:
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}
         self._timers: dict[TimerSet, asyncio.TimerHandle] = {}
         self._execution: Execution | None = None
+        self._ended_children: dict[str, Execution] = {}
 
     @property
     def state(self) -> State:
@@ -140,7 +141,16 @@ class InProcess:
         else:
             self._ready.extend(fx.ready)
             self._world.note(fx)
+        self._continue_children(fx)
         return fx
+
+    def _continue_children(self, fx: Effects) -> None:
+        """Supply the records of ended children, as the leader of a cluster does from its history."""
+        for ended in fx.finished:
+            if ended.execution.parent is not None:
+                self._ended_children[ended.execution.id] = ended.execution
+        for each in fx.ended_children:
+            self.do(c.ContinueChild(each, encode_execution(self._ended_children[each.child_id])))
 
     def _perform(self, fx: Effects) -> None:
         loop = asyncio.get_running_loop()

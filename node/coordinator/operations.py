@@ -43,7 +43,7 @@ class Terminate(Struct, frozen=True, array_like=True, tag=3):
 
 
 class Retry(Struct, frozen=True, array_like=True, tag=4):
-    """Bring a failed execution back, and run what did not succeed again, under a new generation of its keys."""
+    """Bring a failed execution back, and run its unfinished steps again. In-doubt writes keep their keys."""
 
     by: str = ""
     reason: str = ""
@@ -149,6 +149,20 @@ class Reason(Struct, frozen=True, kw_only=True, array_like=True):
     detail: dict[str, Any] = {}
 
 
+class WriteView(Struct, frozen=True, kw_only=True, array_like=True):
+    """A write that is in doubt, or that a retry would send. It may belong to a child execution."""
+
+    execution_id: str
+    step: str
+    path: tuple[int, ...]
+    in_doubt: bool
+    key: str = ""  # the idempotency key under which it may have taken effect
+    retry_key: str = (
+        ""  # the key that a retry would send, with * for a loop index; empty if it is not sent again
+    )
+    resolve: str = ""  # the command with which a person supplies its result, if there is one
+
+
 class Why(Struct, frozen=True, kw_only=True, array_like=True):
     """Why an execution is where it is. `more`: reasons that were left out."""
 
@@ -158,6 +172,8 @@ class Why(Struct, frozen=True, kw_only=True, array_like=True):
     reasons: list[Reason] = []
     more: int = 0
     to_change: str = ""
+    writes: list[WriteView] = []  # those in doubt come first
+    has_more_writes: bool = False
 
 
 class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):

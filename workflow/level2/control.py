@@ -24,6 +24,8 @@ FOR_EACH_ITEMS_MAX = 100_000
 """Items of one loop, unless the step says otherwise: each is a scope in the state of the execution while it runs."""
 WHILE_ROUNDS_MAX = 100
 
+_NOT_RETRIED_BY_POLICY = frozenset({"cancelled", "cannot_continue", "terminated"})
+"""Errors of a child that only a person can retry, for example because a person has stopped the child."""
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _log = logging.getLogger("workflow.step")
 
@@ -223,7 +225,8 @@ def run_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, servi
     error = outcome.get("error") or {}
     reason = error.get("message", "no reason given")
     text = f"sub-workflow {outcome.get('execution_id')} {outcome.get('status')}: {reason}"
-    raise StepFailed(text, code=_shown(error.get("code") or "sub_workflow_failed"))
+    code = _shown(error.get("code") or "sub_workflow_failed")
+    raise StepFailed(text, code=code, retryable=code not in _NOT_RETRIED_BY_POLICY)
 
 
 # --- state that executions share, by key --------------------------------------------------------------------

@@ -208,8 +208,16 @@ class Dispatching:
             self._scheduler.stop(key)
 
     def let_end(self, key: AttemptKey) -> None:
-        """Nothing follows from this write any more, but whether it takes effect is worth a while."""
-        if not self._withdraw(key) and self._scheduler.is_running(key):
+        """Let a running write finish, so that its result is known, but do not start one that is still waiting.
+
+        A cancelled execution waits for the write. After a failure, the write is interrupted after `writes_end_s`.
+        """
+        worker = None if self._withdraw(key) else self._scheduler.worker_of(key)
+        if worker is None:
+            return
+        worker.sink.give_back(key)
+        x = self._replica.state.executions.get(key[0])
+        if x is None or x.ending != "cancelled":
             self._leader.later(self._settings.writes_end_s, lambda: self._scheduler.stop(key))
 
     def _withdraw(self, key: AttemptKey) -> bool:

@@ -242,8 +242,7 @@ class Leader:
         if runs:
             self.dispatching.watch_heartbeats(ready)
             if not self.wants(ready):
-                is_failing = ready.execution.ending != "cancelled" and ready.program.writes[key[1]]
-                (self.dispatching.let_end if is_failing else self.scheduler.stop)(key)
+                (self.dispatching.let_end if ready.program.writes[key[1]] else self.scheduler.stop)(key)
         return True
 
     def unheard(self, worker_id: str) -> None:

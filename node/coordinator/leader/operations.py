@@ -20,6 +20,8 @@ from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.operations import Fork, Operation, Pause, Resume, Retry, Skip, Terminate
 from node.coordinator.run import commands as c
 from node.coordinator.run.operations import cannot_skip, cannot_stand_in, is_repetition, segment_of
+from node.coordinator.run.retry_tracking import belongs_to
+from node.coordinator.run.revival import why_writes_would_repeat
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
     Execution,
@@ -108,6 +110,12 @@ class Operating:
             step, value = self._step(plan, operation.step), operation.value
             self._check_failed(ended, plan, step, operation.path)
             value = await self._c.signalling.stand_in(ended, Program(plan), step, value)
+        program = Program(plan)
+        is_skipped = belongs_to(program, segment_of(program, step), ()) if step >= 0 else lambda _: False
+        if problem := why_writes_would_repeat(
+            self._c.state, ended, program, lambda each: not is_skipped(each)
+        ):
+            raise Conflict(f"execution {id} was not retried: {problem}")
         self._check_room(ended)
         by, claimed_by = self._c.asker(operation.by)
         record = encode_execution(

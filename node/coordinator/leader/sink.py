@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from node.coordinator.state.state import AttemptKey
 from node.errors import Overloaded
 from node.worker.messages import Lost, TaskFrame, TaskOutcome
 from node.worker.outside_errors import error_result
@@ -15,6 +16,7 @@ from node.worker.session import (
     FRAME_BYTES_MAX,
     SINGLE_BYTES_MAX,
     CancelAttempts,
+    GiveBack,
     TaskPort,
     Tasks,
     encode,
@@ -90,3 +92,7 @@ class Sink:
         """See Workers."""
         key = (execution_id, segment, path, attempt)
         self._port.send(self._peer, CancelAttempts(self._term, [key], gently))
+
+    def give_back(self, key: AttemptKey) -> None:
+        """See Workers."""
+        self._port.send(self._peer, GiveBack(self._term, [key]))

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.coordinator.engine import DRAFT
-from node.coordinator.run.doubts import key_end
+from node.coordinator.run.doubts import key_suffix
 from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.levels import LEVEL
@@ -29,8 +29,8 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
     key = f"{x.id}:{program.last_steps[segment]}"
     if path:
         key += ":" + ".".join(map(str, path))
-    if x.generation or attempt.generation or scope.doubts:
-        key += key_end(x, scope, attempt)
+    if x.generation or attempt.generation or scope.doubts or x.retry_state is not None:
+        key += key_suffix(x, program, scope, attempt)
     inputs: dict[int, bytes] = {}
     item = scope.item
     if needs or attempt.edited is not None:

@@ -133,11 +133,12 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
 class _Step:
     """A step under one path while its view is put together."""
 
-    __slots__ = ("attempt", "error", "finished_at", "started_at", "status", "usages", "waits_for")
+    __slots__ = ("attempt", "error", "finished_at", "in_doubt", "started_at", "status", "usages", "waits_for")
 
     def __init__(self) -> None:
         self.status: StepStatus = "pending"
         self.attempt = 0
+        self.in_doubt = False
         self.started_at: float | None = None
         self.finished_at: float | None = None
         self.error: StepError | None = None
@@ -170,6 +171,12 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
         for state in found.values():
             if state.status in ("queued", "running", "waiting"):
                 state.status = "cancelled"
+    for write in x.retry_state.in_doubt.values() if x.retry_state is not None else ():
+        if write.step in plan.step_ids:
+            state = found.setdefault((plan.step_ids.index(write.step), write.path), _Step())
+            state.in_doubt = True
+            if state.status == "cancelled" or (state.status == "pending" and (x.status or write.path)):
+                state.status = "outcome_unknown"
     return [
         StepView(
             id=plan.step_ids[step],
@@ -182,6 +189,7 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             error=state.error,
             waits_for=state.waits_for,
             usage=together(state.usages) if state.usages else None,
+            in_doubt=state.in_doubt,
         )
         for (step, path), state in sorted(found.items(), key=lambda item: item[0])
         if not path

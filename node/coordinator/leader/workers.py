@@ -56,6 +56,10 @@ class Workers(Protocol):
         than take its runner with it."""
         ...
 
+    def give_back(self, key: AttemptKey) -> None:
+        """Return this attempt as not started, unless it has already started."""
+        ...
+
 
 class Asked(NamedTuple):
     """A write whose grant is on its way, and what its flow was charged, if that is to be set right."""

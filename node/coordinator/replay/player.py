@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.leader.tasks import task_for
 from node.coordinator.replay.source import AnyMove
-from node.coordinator.run import breakpoints, children, limits, operators
+from node.coordinator.run import breakpoints, children, limits, loops, operators
 from node.coordinator.run import commands as c
 from node.coordinator.run import moves as m
 from node.coordinator.run.transition import Transition
@@ -158,13 +158,14 @@ class _PayloadsOfThen(Payloads):
 class _Again(Transition):
     """One move being applied again."""
 
-    __slots__ = ("closed", "is_touched", "passed", "reopened")
+    __slots__ = ("closed", "is_touched", "passed", "reopened", "spawned")
 
     def __init__(self, state: State, move: AnyMove) -> None:
         super().__init__(state, no_effects(), move.at, 0.0)
         self.closed: list[Closed] = []
         self.passed: list[Passed] = []
         self.reopened: Scope | None = None
+        self.spawned: Spawn | None = None
         self.is_touched = False
         self.answers = {}
         for each in reversed(move.taken or ()):
@@ -217,6 +218,7 @@ class _Again(Transition):
         super().resolved(x, program, scope, segment, live, by_default=by_default)
 
     def spawn(self, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
+        spawn = self.spawned = loops.items_to_run(scope, attempt, spawn)
         if attempt.resume is None:
             kept = (scope.kept or {}).get(attempt.segment)
             rounds: frozenset[int] | None = frozenset()
@@ -402,7 +404,7 @@ class Player:
             breakpoints.let_go(t, *step, move)
         else:
             t.touch(x)
-            children.go_on_with(t, *step, move.outcome)
+            children.go_on_with(t, *step, move.outcome, is_in_doubt=move.is_in_doubt)
         return None
 
     def _report(self, t: _Again, command: c.Completed, program: Program) -> Ran | None:
@@ -413,6 +415,8 @@ class Player:
             task = task_for(Ready(self.x, scope, attempt, attempt.number, program), None, self._rules.level)
             ran = Ran(task, command.result, command.node)
         command.apply(t)
+        if ran and ran.result.spawn and t.spawned and t.spawned is not ran.result.spawn:
+            ran = ran._replace(result=replace(ran.result, spawn=t.spawned))
         if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():  # they were refused
             ran = ran._replace(result=replace(ran.result, outputs={}, timings={}))
         return ran

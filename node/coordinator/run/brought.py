@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.values import NIL
 from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Brought, Execution, Scope, Stage, spawned, steps_left
 from workflow.messages import Wait
@@ -59,7 +60,7 @@ def rest_of_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) -> W
 def has_rounds_ahead(scope: Scope, attempt: Attempt) -> bool:
     """Is this a loop that goes on with the items of the origin, and so needs no task to begin?"""
     kept = scope.kept.get(attempt.segment) if scope.kept else None
-    return kept is not None and kept.spawn is not None
+    return kept is not None and kept.spawn is not None and not kept.is_fallback
 
 
 def take_up_rounds(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -73,4 +74,6 @@ def take_up_rounds(t: Transition, x: Execution, program: Program, scope: Scope, 
     if kept.items_before:  # a later round of a `while_loop`
         attempt.items_before, attempt.resume = kept.items_before, NIL
         t.hold(x, len(NIL))
+        if t.state.level >= LEVEL_0_23 and (attempt.failures or attempt.generation):
+            x.loops_again += 1  # The round runs again under its old path, so late reports must not match it.
     t.spawn(x, program, scope, attempt, spawn)

@@ -6,13 +6,18 @@ import hashlib
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row, marks_of_name, row_of, why_no_child
 from node.coordinator.run.moves import About, ChildEnded, Refusing
+from node.coordinator.run.retry_tracking import child_link, retry_state_of
 from node.coordinator.run.values import NIL, bounded
+from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.journal import Entry, Kind, told
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
+from node.coordinator.state.retry_state import ChildLink, place_key
 from node.coordinator.state.state import Attempt, Definition, Execution, Parent, Scope, Stage, scope_at
 from node.coordinator.state.workflows import LABELS_LEVEL, NO_DRAW, draw_of, resolve
 from node.telemetry.trace_ids import below, execution_span
@@ -36,7 +41,10 @@ _FINAL_OUTPUT: Final = b"\xacfinal_output"
 def start_child(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> bool:
-    """Start the execution that a step asks for, and park the step until it has ended. False: refused."""
+    """Start the execution that a step requests, or continue the one that an earlier attempt started.
+
+    Returns True if the step now waits for that execution.
+    """
     answer = t.outside(About.CHILD, _accept_child, x, scope, attempt, wait)
     if isinstance(answer, bytes):
         t.resume(x, program, scope, attempt, answer)
@@ -46,11 +54,25 @@ def start_child(
         return False
     attempt.name = answer
     attempt.due = 0.0
+    if t.state.level >= LEVEL_0_23:
+        _link_child(x, program, scope, attempt.segment, answer)
     t.park_at_most(x, scope, attempt, Stage.CHILD)
     outcome = t.outside(About.CHILD_END, _begin_child, x, scope, attempt)
     if outcome is not None:
         go_on_with(t, x, program, scope, attempt, outcome)
     return outcome is None
+
+
+def _link_child(x: Execution, program: Program, scope: Scope, segment: int, child_id: str) -> None:
+    link = child_link(x, program, segment, scope.path)
+    if link is not None and link.execution_id == child_id:
+        link.may_be_in_doubt = True
+    else:
+        step = program.first_steps[segment]
+        retry_state_of(x).children[place_key(step, scope.path)] = ChildLink(step, scope.path, child_id)
+    # This entry makes a failed iteration be stored, and tells a migration that the step has started.
+    scope.doubts = scope.doubts or {}
+    scope.doubts[segment] = ""
 
 
 def _accept_child(
@@ -68,6 +90,11 @@ def _accept_child(
     drawn_by = (DRAW + release.terms.by_key,) if release is not None and release.terms.by_key else ()
     draw = _draw(x, drawn_by, context, given)
     chosen = resolve(workflow, workflow_id, pin, draw)
+    link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
+    if link is not None and (
+        isinstance(chosen, str) or any(state.definitions[chosen.version.plan].program.has_effects)
+    ):
+        return link.execution_id  # Only a workflow that has no effects can safely start from its beginning.
     if isinstance(chosen, str):
         is_brief = state.level < LABELS_LEVEL and workflow is not None  # as older replicas word it
         text = f"workflow {workflow_id!r} has no version {pin}" if is_brief else chosen
@@ -126,11 +153,45 @@ def _accept_child(
 
 
 def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bytes | None:
-    child = t.beginning = t.state.executions[attempt.name or ""]
+    child = t.state.executions.get(attempt.name or "")
+    if child is None or not is_attached(child, attempt):
+        continue_child(t, x, scope, attempt)
+        return None
+    t.beginning = child
     definition = t.state.definitions[child.plan]
     t.begin(child, definition.program)
     t.beginning = None
     return outcome_of(child, definition) if child.status else None
+
+
+def is_attached(child: Execution | None, attempt: Attempt) -> bool:
+    """Return whether the child is running and will report its end to this attempt."""
+    parent = child.parent if child is not None else None
+    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
+
+
+def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """Connect a retried step to its existing child. If the child has ended, ask the leader for its record."""
+    program = t.state.definitions[x.plan].program
+    child = t.state.executions.get(attempt.name or "")
+    if child is None:
+        step = program.first_steps[attempt.segment]
+        t.fx.ended_children.append(EndedChild(x.id, step, scope.path, attempt.name or ""))
+        return
+    t.touch(child)
+    attach(child, x, attempt)
+    link = child_link(x, program, attempt.segment, scope.path)
+    if child.ending == "cancelled" and link is not None and link.is_manual_retry:
+        child.stopped_by_parent = True  # It is continued as soon as it has ended.
+
+
+def attach(child: Execution, x: Execution, attempt: Attempt) -> None:
+    """Make an existing child report to this attempt. Whoever retried the parent becomes a starter of the child."""
+    assert child.parent is not None, "a step has started it"
+    child.parent = replace(child.parent, segment=attempt.segment, attempt=attempt.number)
+    if child.started_by is not None:
+        child.started_by = tuple(dict.fromkeys((*child.started_by, *(x.started_by or ()))))
+    child.by_admin = child.by_admin or x.by_admin
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
@@ -152,15 +213,47 @@ def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Def
     attempt = scope.attempts.get(parent.segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
         return
-    outcome = outcome_of(child, definition)
-    t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome))
-    go_on_with(t, x, program, scope, attempt, outcome)
+    if child.stopped_by_parent and child.status == "cancelled":
+        continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
+    else:
+        deliver(t, x, program, scope, attempt, outcome_of(child, definition), may_be_in_doubt(child))
+
+
+def may_be_in_doubt(x: Execution) -> bool:
+    """Return whether a write of this execution, or of one of its children, may be in doubt."""
+    state = x.retry_state
+    if state is None:
+        return False
+    return bool(state.in_doubt) or any(link.may_be_in_doubt for link in state.children.values())
+
+
+def deliver(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    outcome: bytes,
+    is_in_doubt: bool,
+) -> None:
+    """Record the end of a child in its parent, and resume the step that waits for it."""
+    t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome, is_in_doubt))
+    go_on_with(t, x, program, scope, attempt, outcome, is_in_doubt=is_in_doubt)
 
 
 def go_on_with(
-    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, outcome: bytes
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    outcome: bytes,
+    *,
+    is_in_doubt: bool = False,
 ) -> None:
-    """That of the child which this attempt waits for."""
+    """Resume a step with the outcome of its child."""
+    if (link := child_link(x, program, attempt.segment, scope.path)) is not None:
+        link.may_be_in_doubt, link.is_manual_retry = is_in_doubt, False
     t.unpark(x, scope, attempt, fired=False)
     t.resume(x, program, scope, attempt, outcome)
 
@@ -171,6 +264,7 @@ def leave_child(t: Transition, child_id: str) -> None:
     if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
         return
     t.touch(child)
+    child.stopped_by_parent = t.state.level >= LEVEL_0_23
     text = f"cancelled: execution {child.parent.id}, which started it, waits for it no more"
     child.journal.append(Entry(Kind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
     program = t.state.definitions[child.plan].program

@@ -1,15 +1,19 @@
-"""Writes that may have taken effect although their step did not end well: what tries them again uses the same
-idempotency key, so that the other side has the effect once. Only where the step itself has said that it failed does
-another try, which a person asks for, get a key of its own: under the old one it would hear the old answer.
+"""Idempotency keys and in-doubt writes.
+
+A write keeps its idempotency key for as long as it may have taken effect. It gets a new key only when it runs again
+after every attempt was definitely refused, because the service would repeat its stored refusal under the old key.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.run.write_errors import UNKNOWN_OUTCOME
+from node.coordinator.run.retry_tracking import retry_state_of
+from node.coordinator.run.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope
+from node.coordinator.state.retry_state import InDoubtWrite, place_key
+from node.coordinator.state.state import Attempt, Body, Execution, Scope
 from workflow.messages import StepError
 
 if TYPE_CHECKING:
@@ -71,15 +75,22 @@ _NOT_CONNECTED: Final = frozenset(
 """The same from feature level 11 on, of the steps of packages."""
 
 
-def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
-    """May a write have taken effect under the key of this attempt, the last try of which ended with this error?"""
+def leaves_doubt(level: int, program: Program, attempt: Attempt, error: StepError) -> bool:
+    """Return whether a write may have taken effect under the attempt's key, after its last try ended with `error`."""
+    if level >= LEVEL_0_23 and program.writes[attempt.segment]:
+        return attempt.is_unsure or may_have_taken_effect(error, program.last_steps[attempt.segment])
+    return left_doubt_before_0_23(level, attempt.is_unsure, error)
+
+
+def left_doubt_before_0_23(level: int, was_in_doubt: bool, error: StepError) -> bool:
+    """The rule of feature levels below 20, in which a later refusal could end the doubt."""
     is_silent = (
         error.code in _NOT_SENT
         or (error.code == "http_status" and error.retryable)
         or (error.code in _NOT_MADE and level >= 10)
         or (error.code in _NOT_CONNECTED and level >= 11)
     )
-    return level >= 3 and (error.code in UNKNOWN_OUTCOME or (attempt.is_unsure and is_silent))
+    return level >= 3 and (error.code in UNKNOWN_OUTCOME or (was_in_doubt and is_silent))
 
 
 def is_still_away(attempt: Attempt, error: StepError) -> bool:
@@ -98,23 +109,51 @@ def has_used_its_key(x: Execution, attempt: Attempt) -> bool:
     return bool(attempt.failures or attempt.is_unsure or (attempt.generation and x.migrated is not None))
 
 
-def key_end(x: Execution, scope: Scope, attempt: Attempt) -> str:
-    """The end of the idempotency key of an attempt: which generation it is of."""
-    known = scope.doubts.get(attempt.segment) if scope.doubts else None
-    if known is None:
-        known = f":g{x.generation}" if x.generation else ""
-    return f"{known}:r{attempt.generation}" if attempt.generation else known
+def key_suffix(x: Execution, program: Program, scope: Scope, attempt: Attempt) -> str:
+    """Return the part of an attempt's idempotency key that follows the step ID and the loop path."""
+    write = in_doubt_write(x, program, scope, attempt.segment)
+    if write is not None:
+        return write.key_suffix
+    suffix = scope.doubts.get(attempt.segment) if scope.doubts else None
+    if suffix is None:
+        suffix = f":g{x.generation}" if x.generation else ""
+        if isinstance(scope, Body) and scope.loop_edits:
+            suffix += f":e{scope.loop_edits}"
+    return f"{suffix}:r{attempt.generation}" if attempt.generation else suffix
+
+
+def in_doubt_write(x: Execution, program: Program, scope: Scope, segment: int) -> InDoubtWrite | None:
+    """Return the record of the segment's write if that write is in doubt."""
+    if x.retry_state is None:
+        return None
+    return x.retry_state.in_doubt.get(place_key(program.last_steps[segment], scope.path))
+
+
+def note_error(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
+) -> None:
+    """Record a write as in doubt unless its error proves a refusal. `error` is None if the attempt was interrupted."""
+    if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
+        return
+    if error is None or leaves_doubt(t.state.level, program, attempt, error):
+        step = program.last_steps[attempt.segment]
+        write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt))
+        retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
+        attempt.is_unsure = True
 
 
 def note_doubt(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
 ) -> None:
-    """The attempts of a segment end with this error; None: before the next of them."""
+    """Store the key of a write whose attempts end, if a retry must use it again.
+
+    `error` is that of the last attempt, or None if the step is stopped before its next attempt.
+    """
     if t.state.level < 3 or not program.writes[attempt.segment]:
         return
-    if error is None or leaves_doubt(t.state.level, attempt, error):
-        end = key_end(x, scope, attempt)
+    if error is None or leaves_doubt(t.state.level, program, attempt, error):
+        suffix = key_suffix(x, program, scope, attempt)
         scope.doubts = scope.doubts or {}
-        scope.doubts[attempt.segment] = end
+        scope.doubts[attempt.segment] = suffix
     elif scope.doubts:
         scope.doubts.pop(attempt.segment, None)

@@ -13,6 +13,7 @@ from node.coordinator.run.values import NIL
 from node.coordinator.state.asked import ENDED
 from node.coordinator.state.effects import Finished, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import (
@@ -42,13 +43,15 @@ def end(
     *,
     at_once: bool = False,
 ) -> None:
-    """Start nothing more; become `status` once every active attempt has reported. Writes that run when it fails may end
-    for a while, unless `at_once`: nobody could tell whether they took effect."""
+    """Start no more steps, and set `status` once every active attempt has reported.
+
+    Running writes may finish, so that their results are known. With `at_once` they are interrupted instead.
+    """
     x.ending = status
     x.error = error
     t.leave_gate(x)
     for scope in scopes_of(x):
-        t.stop(x, program, scope, at_once=at_once or status != "failed")
+        t.stop(x, program, scope, at_once=at_once)
     t.settle(x, program, x)
 
 
@@ -63,7 +66,7 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         child_id = attempt.name if attempt.stage == Stage.CHILD else None
         if attempt.stage == Stage.QUEUED:
             count_down(t.state.queued, program.queues[segment])
-        if attempt.loop is not None and x.ending != "cancelled":
+        if attempt.loop is not None and (x.ending != "cancelled" or _is_continuable_child(t, x)):
             t.keep_loop(x, scope, attempt, attempt.loop)
         elif attempt.loop is not None:
             t.drop_loop(x, attempt, attempt.loop)
@@ -94,6 +97,11 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         t.close(x, program, scope, segment, Phase.FAILED)
         if child_id is not None:
             t.leave_child(child_id)
+
+
+def _is_continuable_child(t: Transition, x: Execution) -> bool:
+    """A cancelled child retains its progress, because a retry of its parent continues it."""
+    return x.parent is not None and t.state.level >= LEVEL_0_23
 
 
 def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -146,7 +154,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         x.late_at = 0.0
     state = t.state
     definition = state.definitions[x.plan]
-    if status == "failed" and state.level >= 3:
+    may_continue = status == "failed" or (status == "cancelled" and _is_continuable_child(t, x))
+    if may_continue and state.level >= 3:
         for scope in reversed(list((x.scopes or {}).values())):  # those inside of others first
             t.put_by(x, definition.program, scope)
     state.held -= x.held
@@ -163,7 +172,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         state.payloads.release(x.payloads, t.now + state.limits.payloads.history_keep_s)
         state.holds.ended(x, t.now)
     state.deadletters.drop_execution(x.id)
-    if status != "failed":  # what has failed may be retried, and then goes on with these
+    if not may_continue:
         x.shared = None
         x.kept = x.brought = None
         x.signals = None

@@ -49,6 +49,7 @@ def fail_attempt(
     policy = program.retries[attempt.segment]
     is_repeatable = program.segments[attempt.segment].repeatable
     is_away = is_repeatable and is_still_away(attempt, error)
+    t.note_error(x, program, scope, attempt, error)
     if (
         is_repeatable
         and attempt.lost < _REPEATS.max_attempts
@@ -75,7 +76,7 @@ def fail_attempt(
     if result is not None and result.retry_after_s > 0:
         delay = max(delay, min(result.retry_after_s, policy.max_interval_s, RETRY_AFTER_S_MAX))
     t.note_failure(program, attempt, error, attempt.failures)
-    attempt.is_unsure = is_away or leaves_doubt(t.state.level, attempt, error)
+    attempt.is_unsure = is_away or leaves_doubt(t.state.level, program, attempt, error)
     _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
 
 
@@ -143,6 +144,7 @@ def lose(
     t.leave_active(x, program, attempt)
     note_lost(t, x, program, attempt.segment)
     if x.ending or t.is_doomed(x, program, scope):
+        t.note_error(x, program, scope, attempt, None)
         t.note_doubt(x, program, scope, attempt, None)
         t.report_late(x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
         return
@@ -221,6 +223,10 @@ def fail_for_good(
     is_its_own = (len(plan.steps) == 1 or t.state.level < 8) if is_loop else error.node in (None, blamed)
     ends_trial = error.type == ENDS_TRIAL and t.state.level >= TEMPLATES_LEVEL
     is_handled = bool(plan.error_edges) and is_its_own and not ends_trial
+    if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
+        t.drop_resume(
+            x, attempt
+        )  # The steps failed on this signal, so a manual retry waits for a corrected one.
     t.keep_outcome(x, scope, attempt)
     if not is_handled and t.set_aside(x, program, scope, attempt, error, result):
         return

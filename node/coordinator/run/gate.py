@@ -19,6 +19,7 @@ from node.coordinator.state.budgets import Line, budget_id, how_to_raise
 from node.coordinator.state.effects import Refused, TimerKey, TimerSet
 from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.keyed import KeyedFull
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import TURN, WHOLE, SlotKey, gate_key, key_under
 from node.coordinator.state.state import PHASE_MASK, Execution, Gate, Phase, State, line_of
@@ -104,12 +105,29 @@ def begin(t: Transition, x: Execution, program: Program, *, passes_budgets: bool
 
 
 def begin_fork(t: Transition, x: Execution, program: Program) -> None:
-    """The same for one that goes on from the results of another: only a budget keeps it."""
+    """Start a fork, which waits for budgets and for the limits of its workflow."""
     if _hold_by_budget(t, x):
         x.unresolved = sum([phase & PHASE_MASK == Phase.UNRESOLVED for phase in x.phases])
     else:
+        begin_again(t, x, program)
+
+
+def begin_again(t: Transition, x: Execution, program: Program) -> None:
+    """Continue a retried or forked execution as soon as the concurrency and rate limits of its workflow allow it."""
+    if t.state.level >= LEVEL_0_23:
+        settled = (Phase.DONE, Phase.SKIPPED)
+        x.phases = bytearray([each if each & PHASE_MASK in settled else 0 for each in x.phases])
+        x.unresolved = x.phases.count(Phase.UNRESOLVED)
+    if t.state.level < LEVEL_0_23 or not x.unresolved:
         t.limit_time(x)
         t.reopen(x, program, x)
+    elif program.gate is not None and gate_key(x, program) is None:
+        begin(
+            t, x, program
+        )  # Its trigger has the same key, so the trigger's slot stands for that of the workflow.
+    else:
+        t.limit_time(x)
+        _begin_own(t, x, program)
 
 
 def _hold_by_budget(t: Transition, x: Execution) -> bool:
@@ -138,7 +156,7 @@ def may_leave_budget(state: State, x: Execution, now: float) -> bool:
     if x.gate != Gate.BUDGET or state.budgets.stopping(line_of(x), now):
         return False
     program = state.definitions[x.plan].program
-    if program.pace is None or _passes_own_gates(x):
+    if program.pace is None or _passes_own_gates(state, x):
         return True
     key = key_under(program.pace, program, x.tenant, x.workflow_id, x.keys)
     return not state.keyed.is_crowded((x.tenant, f"policy:{key[1]}"), now, state.limits.keyed)
@@ -148,15 +166,15 @@ def leave_budget(t: Transition, x: Execution, program: Program) -> None:
     """It goes on as if it were accepted now."""
     leave_gate(t, x)
     t.limit_time(x)
-    if _passes_own_gates(x):
+    if _passes_own_gates(t.state, x):
         t.reopen(x, program, x)
     else:
         _begin_own(t, x, program)
 
 
-def _passes_own_gates(x: Execution) -> bool:
-    """A fork from a step does; one from an event waits there as any start."""
-    return x.origin is not None and x.brought is None
+def _passes_own_gates(state: State, x: Execution) -> bool:
+    """Below feature level 20, a fork from a step ignores the limits of its workflow."""
+    return state.level < LEVEL_0_23 and x.origin is not None and x.brought is None
 
 
 def _begin_own(t: Transition, x: Execution, program: Program) -> None:

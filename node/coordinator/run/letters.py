@@ -9,12 +9,22 @@ from msgspec.structs import replace
 from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.failures import located
 from node.coordinator.run.judged import count_dead
+from node.coordinator.run.legacy_retries import derive_retry_state
+from node.coordinator.run.loop_progress import is_loop
 from node.coordinator.run.moves import About
 from node.coordinator.run.results import duration_s
+from node.coordinator.run.retry_tracking import (
+    belongs_to,
+    input_replaced,
+    resolved_by_person,
+    retried_by_person,
+    retry_state_of,
+)
 from node.coordinator.run.values import noted
 from node.coordinator.state import deadletters as dl
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind, encode_timings, operation_entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Paused, Phase, Scope, Stage
 from workflow.messages import SegmentResult, StepError
@@ -148,13 +158,19 @@ def redrive_letter(
     *,
     keeps_key: bool = False,
 ) -> None:
-    """Try the step again under a new generation of its key, unless it is in doubt or `keeps_key`; attempts are counted
-    anew. `edited` was checked."""
+    """Run the step again, and count its attempts from the start.
+
+    The step gets a new idempotency key if its input is `edited` (which the caller has checked), or if it is not in
+    doubt. A migration passes `keeps_key`, because it must not change any key.
+    """
+    derive_retry_state(t.state, x, program)
     letter = t.take_letter(x, scope, attempt)
     t.state.deadletters.totals.redriven += 1
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.heartbeat = None
-    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, attempt, letter.error)
+    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, letter.error)
+    if x.retry_state is not None and not keeps_key:
+        retried_by_person(x, belongs_to(program, attempt.segment, scope.path))
     if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
     elif keeps_key and not attempt.generation:
@@ -164,6 +180,10 @@ def redrive_letter(
         t.hold(x, len(edited))
         t.refer(x, edited)
         attempt.edited = edited
+        input_replaced(x, program, attempt.segment, scope.path)
+        if t.state.level >= LEVEL_0_23 and is_loop(program, attempt.segment):
+            t.forget_loop(x, scope, attempt.segment)
+            retry_state_of(x).loop_edits += 1
     generation = float(attempt.generation if attempt.edited is None else -attempt.generation)
     _record_letter(t, x, program, scope, letter, Kind.REDRIVEN, generation)
     _unpause_after(t, x, program, letter)
@@ -185,6 +205,7 @@ def resolve_letter(
     t.hold(x, len(value) - len(scope.outputs.get(step, b"")))
     t.refer(x, value)
     scope.outputs[step] = value
+    resolved_by_person(x, program, segment, scope.path)
     t.close(x, program, scope, segment, Phase.DONE)
     t.resolved(x, program, scope, segment, (), by_default=True)
     if scope.unresolved == 0:

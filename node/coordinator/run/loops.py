@@ -5,10 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
+from node.coordinator.run.loop_progress import (
+    changed_items,
+    has_finished_effects,
+    is_loop,
+    lost_progress,
+    would_repeat,
+)
+from node.coordinator.run.retry_tracking import is_lost, mark_lost
 from node.coordinator.run.rounds import is_summed, room_for_loops, tell_progress
-from node.coordinator.run.values import NIL, array_of, bounded
+from node.coordinator.run.values import NIL, RECEIVED, array_of, bounded
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
     PHASE_MASK,
@@ -22,6 +33,7 @@ from node.coordinator.state.state import (
     Stage,
     bytes_begun,
     parent_scope,
+    spawn_of,
     spawned,
 )
 from workflow import codec
@@ -33,6 +45,8 @@ if TYPE_CHECKING:
 _OUTER: Final = codec.encode("outer")
 _WITH_OUTER: Final = b"\x83"
 """An object of three fields begins so: what came without `outer` is one of two."""
+STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""
 _FAILED_ENTRIES: Final = 2
 """Of an item whose first step fails: that it was scheduled, and that it has failed."""
 
@@ -41,6 +55,7 @@ def spawn(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn
 ) -> None:
     """The step wants its loop's items to run; it goes on when all of them have ended."""
+    spawn = items_to_run(scope, attempt, spawn)
     count = len(spawn.items)
     if count > t.state.limits.loop_items_max:
         text = f"loop has {count} items (limit loop_items_max: {t.state.limits.loop_items_max})"
@@ -50,6 +65,14 @@ def spawn(
         return
     kept = (scope.kept or {}).get(attempt.segment)
     goes_on = kept is not None and kept.digest == spawn.digest and len(kept.results) in (count, 0)
+    lost = is_lost(x, program, attempt.segment, scope.path)
+    if lost or (
+        not goes_on and t.state.level >= LEVEL_0_23 and would_repeat(x, program, scope, attempt.segment)
+    ):
+        error = (lost_progress if lost else changed_items)(program.first_steps[attempt.segment])
+        t.drop_resume(x, attempt)
+        t.fail_for_good(x, program, scope, attempt, error, None, is_loop=True)
+        return
     if kept is None or not goes_on:
         kept = Kept(spawn.digest, [b""] * count)
     if kept.outcome is not None and scope.kept is not None:
@@ -68,6 +91,7 @@ def spawn(
             x.loops_again += 1  # what still comes of its earlier rounds finds other attempts
     if goes_on and scope.kept is not None:
         del scope.kept[attempt.segment]  # it is held as the loop's from here on
+        t.hold(x, -sum(map(len, spawned(kept))))
     else:
         t.forget_loop(x, scope, attempt.segment)
     t.drop_resume(x, attempt)
@@ -105,6 +129,14 @@ def spawn(
     if attempt.loop.is_summed:
         tell_progress(t, x, program, scope, attempt, attempt.loop, is_due=True)
     _advance_loop(t, x, program, scope, attempt, attempt.loop)
+
+
+def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
+    """Return the items of the failed attempt if a retry has computed others, for example from the current time."""
+    kept = scope.kept.get(attempt.segment) if scope.kept else None
+    if kept is None or kept.spawn is None or kept.digest == computed.digest:
+        return computed
+    return replace(kept.spawn, step=computed.step)
 
 
 def _too_long(
@@ -168,6 +200,8 @@ def _advance_loop(
         path = (*scope.path, attempt.items_before + index)
         chosen: list[int] | None = [] if t.state.level >= 3 else None
         child = begun or Body(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
+        if begun is None and x.retry_state is not None:
+            child.loop_edits = x.retry_state.loop_edits
         child.item, child.is_summed = item_of(loop, index, scope), loop.is_summed
         if x.scopes is None:
             x.scopes = {}
@@ -228,24 +262,58 @@ def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: Loop) -> None
 def keep_loop(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: Loop) -> None:
     """As drop_loop, for a loop that fails: what it has done counts when it is tried again."""
     t.drop_loop(x, attempt, loop)
-    if not loop.digest or (t.state.level < 3 and (scope.body or not any(loop.results))):
+    if not _may_continue(t, loop) or (t.state.level < 3 and (scope.body or not any(loop.results))):
         return
     for index in loop.failed_at or ():
         loop.results[index] = b""
     kept = Kept(loop.digest, loop.results, loop.begun, None, loop.begun_bytes)
+    if not loop.digest:  # A round of a `while_loop` cannot be computed again without the rounds before it.
+        kept.spawn, kept.items_before = spawn_of(loop), attempt.items_before
     scope.kept = scope.kept or {}
     scope.kept[attempt.segment] = kept
+    if (
+        loop.digest
+        and t.state.level >= LEVEL_0_23
+        and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX
+        and would_repeat(x, t.state.definitions[x.plan].program, scope, attempt.segment)
+    ):
+        kept.spawn, kept.is_fallback = spawn_of(loop), True
     t.hold(x, _bytes_kept(kept))
 
 
+def _may_continue(t: Transition, loop: Loop) -> bool:
+    """Below feature level 20, the progress of a `while_loop`, which has no digest, is not stored."""
+    return bool(loop.digest) or t.state.level >= LEVEL_0_23
+
+
 def keep_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """A step fails, or is stopped, that was to go on: the outcome of its wait is used up, but for that of a loop, whose
-    items need not run anew."""
-    if attempt.resume is not None and attempt.digest:
+    """Store the outcome of a finished wait for a retry of its step, if waiting again would repeat or lose something.
+
+    This applies to the results of a loop and to a received signal. Any other outcome is dropped.
+    """
+    if attempt.resume is not None and (attempt.digest or _is_irreplaceable(t, x, attempt, attempt.resume)):
+        kept = Kept(attempt.digest, [], None, attempt.resume)
+        if not attempt.digest:
+            kept.items_before = attempt.items_before
         scope.kept = scope.kept or {}
-        scope.kept[attempt.segment] = Kept(attempt.digest, [], None, attempt.resume)
+        scope.kept[attempt.segment] = kept
         attempt.resume, attempt.digest = None, b""
     t.drop_resume(x, attempt)
+
+
+def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: bytes) -> bool:
+    if t.state.level < LEVEL_0_23:
+        return False
+    program, segment = t.state.definitions[x.plan].program, attempt.segment
+    return outcome.startswith(RECEIVED) or (is_loop(program, segment) and program.has_effects[segment])
+
+
+def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:
+    """Give a step that is ready again the outcome that `keep_outcome` stored for it without a digest."""
+    kept = scope.kept.get(attempt.segment) if scope.kept else None
+    if scope.kept and kept is not None and kept.outcome is not None and not kept.digest:
+        attempt.resume, attempt.items_before = kept.outcome, kept.items_before
+        del scope.kept[attempt.segment]
 
 
 def forget_loop(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
@@ -264,9 +332,9 @@ def put_by(t: Transition, x: Execution, program: Program, scope: Body) -> None:
     what the body has done."""
     parent = parent_scope(x, program, scope)
     kept = parent.kept.get(program.loop_of[scope.body]) if parent is not None and parent.kept else None
-    if kept is None:
+    if kept is None or scope.body in program.reminders:
         return
-    index = scope.path[-1]
+    index = scope.path[-1] - kept.items_before
     result = t.late_result(program, scope)
     if result is not None:
         kept.results[index] = result
@@ -285,10 +353,15 @@ def has_begun(scope: Body) -> bool:
 def put_aside(
     t: Transition, x: Execution, program: Program, loop: Loop | Kept, index: int, scope: Body
 ) -> None:
-    """Keep what a body has done that did not end well. Where the values of many such bodies are too much, another try
-    begins anew, with the keys that its writes had."""
+    """Store the progress of an iteration that failed or was stopped.
+
+    If the values of all such iterations are too large, this one is not stored, and a retry starts it from its
+    beginning. If that could repeat a write, the loop is marked so that it does not run again.
+    """
     left = left_of(program, scope)
     if loop.begun_bytes + bytes_begun(left) > t.state.limits.loop_results_bytes_max:
+        if t.state.level >= LEVEL_0_23 and has_finished_effects(program, scope):
+            mark_lost(x, program.first_steps[program.loop_of[scope.body]], scope.path[:-1])
         size = len(scope.phases)
         left = Body(
             scope.body, scope.path, bytearray(size), size, {}, {}, {}, None, chosen=[], doubts=scope.doubts
@@ -346,7 +419,7 @@ def body_ended(
     if error is not None:
         loop.failed += 1
         loop.last_error = error
-        if loop.digest:
+        if _may_continue(t, loop):
             loop.failed_at = loop.failed_at or []
             loop.failed_at.append(index)
             if t.state.level >= 3 and has_begun(scope):

@@ -132,6 +132,7 @@ class ChildEnded(_OfStep, tag=7):
     """The execution that it waits for."""
 
     outcome: bytes
+    is_in_doubt: bool = False  # a write of the child may be in doubt; from feature level 20
 
 
 class RulesChanged(Move, tag=8):

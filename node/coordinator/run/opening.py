@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from node.coordinator.run.brought import has_rounds_ahead, open_brought
+from node.coordinator.run.doubts import in_doubt_write
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.marking import use_rows
 from node.coordinator.run.moves import About
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import (
@@ -86,6 +88,7 @@ def accept(
         depth=depth,
         trace=trace,
         starter=starter,
+        has_retry_state=state.level >= LEVEL_0_23,
     )
     if definition.program.keys:
         if keys is None:
@@ -146,7 +149,7 @@ def bring(t: Transition, x: Execution, definition: Definition) -> None:
     x.finished_at = x.deadline = x.deadline_left = 0.0
     x.error = x.paused = x.scopes = x.payloads = None
     x.active = x.parked = 0
-    x.is_migrating = False
+    x.is_migrating = x.stopped_by_parent = False
     x.attempts = {}
     x.joins = {}
     definition.references += 1
@@ -165,7 +168,7 @@ def bring(t: Transition, x: Execution, definition: Definition) -> None:
 
 def open_roots(t: Transition, x: Execution, program: Program) -> None:
     """Open the root scope of an execution that may begin."""
-    if x.brought is not None:
+    if x.brought is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
         t.reopen(x, program, x)
         return
     for segment in program.roots[0]:
@@ -177,8 +180,10 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
-    if scope.doubts and t.state.level >= 10:
+    if scope.doubts and t.state.level >= 10 and not x.has_retry_state:
         attempt.is_unsure = segment in scope.doubts
+    if x.retry_state is not None and in_doubt_write(x, program, scope, segment) is not None:
+        attempt.is_unsure = True
     scope.attempts[segment] = attempt
     scheduled = Entry(KIND_SCHEDULED, t.now, segment, scope.path, 1)
     if x.migrated is not None:
@@ -197,6 +202,8 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
 def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """The attempt may be handed out. For a write this *is* the record that it may have run."""
     attempt.since = t.now
+    if scope.kept:
+        t.restore_outcome(scope, attempt)
     if x.paused is not None or x.is_migrating:
         attempt.stage = Stage.HELD
         t.look_at_slot(x, scope, attempt.segment)

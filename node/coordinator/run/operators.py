@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.run.moves import About, Released
+from node.coordinator.run.retry_tracking import resolved_by_person
 from node.coordinator.state import deadletters as dl
 from node.coordinator.state.asked import DECIDED, ENDED
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
@@ -154,6 +155,8 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
                 if program.writes[segment]:
                     counts = t.state.granted if stage == Stage.ACTIVE else t.state.queued
                     count_down(counts, program.queues[segment])
+                if stage == Stage.ACTIVE:
+                    t.note_error(x, program, scope, attempt, None)
             elif attempt.due:
                 key = TimerKey(x.id, segment, scope.path, attempt.number)
                 t.fx.timers_cleared.append(TimerSet(key, attempt.due, attempt.wall))
@@ -202,6 +205,7 @@ def give(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
     t.hold(x, len(value) - len(scope.outputs.get(step, b"")))
     t.refer(x, value)
     scope.outputs[step] = value
+    resolved_by_person(x, program, segment, scope.path)
     t.close(x, program, scope, segment, Phase.DONE)
     t.resolved(x, program, scope, segment, (), by_default=True)
     if scope.unresolved == 0:

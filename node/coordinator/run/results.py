@@ -9,6 +9,7 @@ from node.coordinator.run.breakpoints import steps_ahead
 from node.coordinator.run.marking import take_marked
 from node.coordinator.run.moves import About
 from node.coordinator.run.resolving import note_chosen
+from node.coordinator.run.retry_tracking import write_succeeded
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
 from node.coordinator.state.levels import BREAKPOINTS_LEVEL
@@ -45,10 +46,17 @@ def report(
     account(t, x, program, scope, attempt, result.usage, held_us)
     t.leave_active(x, program, attempt)
     _keep(t, x, scope, result)
+    if (
+        x.retry_state is not None
+        and result.error is None
+        and program.segments[attempt.segment].steps[-1] in result.outputs
+    ):
+        write_succeeded(x, program.last_steps[attempt.segment], scope.path)
     if not x.started_at:
         x.started_at = max(x.created_at, t.now - duration_s(result))
     if x.ending or t.is_doomed(x, program, scope):
         if result.error is not None:
+            t.note_error(x, program, scope, attempt, result.error)
             t.note_doubt(x, program, scope, attempt, result.error)
         t.report_late(x, program, scope, attempt, result)
     elif result.error is not None:
@@ -62,7 +70,7 @@ def report(
         t.spawn(x, program, scope, attempt, result.spawn)
     else:
         _done(t, x, program, scope, attempt, result)
-    if len(x.journal) > t.state.limits.journal_max:
+    if len(x.journal) > t.state.limits.journal_max or x.retry_state is not None:
         t.bound_journal(x, program)
 
 
@@ -177,9 +185,16 @@ def _done(
 def bound_journal(t: Transition, x: Execution, program: Program) -> None:
     """An execution that goes on fails when its history is too long."""
     entries_max = t.state.limits.journal_max
-    if len(x.journal) > entries_max and not x.ending and not x.status:
+    unfinished_max = t.state.limits.loop_items_max
+    if x.ending or x.status:
+        return
+    if len(x.journal) > entries_max:
         text = f"execution history is too long: over {entries_max} entries (limit journal_max)"
-        t.end(x, program, "failed", StepError("history_too_long", text, None, retryable=False))
+    elif x.retry_state is not None and x.retry_state.size > unfinished_max:
+        text = f"more than {unfinished_max} writes are in doubt or children are unfinished (limit loop_items_max)"
+    else:
+        return
+    t.end(x, program, "failed", StepError("history_too_long", text, None, retryable=False))
 
 
 def duration_s(result: SegmentResult) -> float:

@@ -27,6 +27,7 @@ from node.coordinator.run import (
     recording,
     resolving,
     results,
+    retry_tracking,
     rounds,
     waits,
 )
@@ -34,7 +35,7 @@ from node.coordinator.run.moves import Move
 from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, TimerKey, TimerSet
-from node.coordinator.state.levels import ANALYTICS_LEVEL
+from node.coordinator.state.levels import ANALYTICS_LEVEL, LEVEL_0_23
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.program import Program
 from node.coordinator.state.requests import Request, RequestKey
@@ -182,12 +183,14 @@ class Transition(Moment):
         if (scope.body or scope.kept or scope.doubts) and phase == Phase.DONE:
             if scope.kept:
                 self.forget_loop(x, scope, segment)
-            if scope.body and self.state.level >= 3 and program.writes[segment]:
-                end = doubts.key_end(x, scope, attempt)
+            if scope.body and 3 <= self.state.level < LEVEL_0_23 and program.writes[segment]:
+                end = doubts.key_suffix(x, program, scope, attempt)
                 scope.doubts = scope.doubts or {}
                 scope.doubts[segment] = end  # if all of the body has to run anew: see loops.put_aside
             elif scope.doubts:
                 scope.doubts.pop(segment, None)
+        if x.retry_state is not None and phase == Phase.DONE:
+            retry_tracking.segment_done(x, program, segment, scope.path)
 
     def hold(self, x: Execution, size: int) -> None:
         """Count bytes of values that the execution now holds (negative: no longer holds)."""
@@ -239,6 +242,7 @@ class Transition(Moment):
     refusal_by_budget = gate.refusal_by_budget
     begin = gate.begin
     begin_fork = gate.begin_fork
+    begin_again = gate.begin_again
     leave_budget = gate.leave_budget
     enter = gate.enter
     pace_due = gate.pace_due
@@ -310,6 +314,7 @@ class Transition(Moment):
     drop_loop = loops.drop_loop
     keep_loop = loops.keep_loop
     keep_outcome = loops.keep_outcome
+    restore_outcome = loops.restore_outcome
     put_by = loops.put_by
     forget_loop = loops.forget_loop
     late_result = loops.late_result
@@ -322,6 +327,7 @@ class Transition(Moment):
 
     # doubts.py
     note_doubt = doubts.note_doubt
+    note_error = doubts.note_error
 
     # failures.py
     fail_attempt = failures.fail_attempt

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.coordinator.run.brought import has_rounds_ahead, rest_of_wait, take_up_rounds
 from node.coordinator.run.counting import decided_value
 from node.coordinator.run.decisions import APPROVAL, waiting_for
+from node.coordinator.run.legacy_retries import derive_retry_state
 from node.coordinator.run.marking import may_borrow
 from node.coordinator.run.moves import About, Refusing
 from node.coordinator.run.values import NIL, RECEIVED, WAIT_MAX_S
@@ -158,6 +159,7 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
             t.may_run(x, program, scope, attempt)
         return
     if stage == Stage.BACKOFF:
+        derive_retry_state(t.state, x, program)
         steps = steps_left(x, program, scope, attempt.segment) if scope.brought else None
         again = Entry(Kind.SCHEDULED, t.now, attempt.segment, scope.path, attempt.failures + 1, steps=steps)
         t.note(x, program, scope, again)

@@ -86,6 +86,15 @@ class Recorded(Struct, frozen=True, array_like=True, gc=False):
     row: bytes
 
 
+class EndedChild(Struct, frozen=True, array_like=True, gc=False):
+    """A child execution that has ended, and that a retried step of its parent waits for."""
+
+    parent_id: str
+    step: str
+    path: tuple[int, ...]
+    child_id: str
+
+
 class Effects(Struct):
     """Collected over one batch, each list in order of application. `answers` has one entry per command."""
 
@@ -108,6 +117,7 @@ class Effects(Struct):
     rewritten: tuple[Finished, ...] = ()  # for history.db alone
     letters: tuple[DeadLetter, ...] = ()  # that have come, changed or gone
     workflows: tuple[str, ...] = ()  # the same of registered workflows, by their keys
+    ended_children: list[EndedChild] = []  # the leader reads their records and proposes `ContinueChild`
 
 
 def no_effects() -> Effects:

@@ -8,6 +8,7 @@ from node.coordinator.state.asked import WAITING
 from node.coordinator.state.breakers import Parked
 from node.coordinator.state.breakpoints import Breakpoints
 from node.coordinator.state.budgets import Line
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import Slots
 from node.coordinator.state.state import (
@@ -108,6 +109,12 @@ def _check_children(state: State, execution: Execution) -> None:
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.CHILD:
                 child = state.executions.get(attempt.name or "")
+                if state.level >= LEVEL_0_23 and (
+                    child is None or child.parent is None or child.parent.attempt != attempt.number
+                ):
+                    links = execution.retry_state.children.values() if execution.retry_state else ()
+                    assert any(link.execution_id == attempt.name for link in links), "the leader continues it"
+                    continue
                 assert child is not None, f"{execution.id} waits for {attempt.name}, which is not live"
                 assert child.parent is not None
                 waiting = (child.parent.id, child.parent.segment, child.parent.path, child.parent.attempt)

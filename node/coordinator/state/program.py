@@ -11,6 +11,8 @@ from workflow.messages import BodyPlan, ControlPlan, RetryPolicy, SegmentPlan
 
 _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 
+_NOT_REPEATABLE: Final = frozenset({"approval", "sub_workflow", "wait_signal"})
+
 UNKNOWN_COST_S: Final = 60.0
 """Of a segment that has not run yet: it may take long."""
 UNKNOWN_OCCUPIED_S: Final = 0.125
@@ -75,9 +77,11 @@ class Program:
         "destinations",
         "edges_out",
         "exhausted",
+        "first_steps",
         "flow_in",
         "following",
         "gate",
+        "has_effects",
         "has_slots",
         "hedged",
         "in_degree",
@@ -152,6 +156,9 @@ class Program:
         """Bodies that run beside an open question, and are of no loop (run/asking.py)."""
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
+        self.first_steps: Final = tuple(plan.step_ids[segment.steps[0]] for segment in plan.segments)
+        self.has_effects: Final = tuple(self._has_effects(segment) for segment in plan.segments)
+        """By segment: whether it, or a step in its loop, writes, starts a child or receives a signal."""
         self.series: list[Any] = [None] * len(plan.segments)
         """What the leader counts of each segment (figures.py)."""
         self.costs_s: Final = [UNKNOWN_COST_S] * len(plan.segments)
@@ -234,6 +241,12 @@ class Program:
         known_s = self.occupies_s[segment]
         self.occupies_s[segment] = held_s + (known_s - held_s) * _COST_KEPT * (known_s != UNKNOWN_OCCUPIED_S)
         return held_s
+
+    def _has_effects(self, segment: SegmentPlan) -> bool:
+        if segment.effect == "write" or self.plan.step_types[segment.steps[0]] in _NOT_REPEATABLE:
+            return True
+        inside = () if segment.body is None else self.bodies[segment.body].segments
+        return any(self._has_effects(self.segments[each]) for each in inside)
 
     def _following(self, edges: list[OutEdge]) -> int | None:
         """The segment that always runs when this one is done, if nothing else depends on it: as in a chain."""

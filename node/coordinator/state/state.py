@@ -41,6 +41,7 @@ from node.coordinator.state.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.regions import Regions
 from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
+from node.coordinator.state.retry_state import RetryState
 from node.coordinator.state.rights import Rights
 from node.coordinator.state.slots import SlotKey, Slots, Spot, spots_of
 from node.coordinator.state.starter import Starter
@@ -129,7 +130,11 @@ class Loop(Struct, array_like=True):
 
 
 class Kept(Struct, array_like=True):
-    """What a loop had done when it failed: the results by item, b"" for those that are missing."""
+    """The progress of a loop that failed: the results by item, with b"" for the missing ones.
+
+    From feature level 20, an empty `digest` marks the progress of a `while_loop` (`spawn` is its unfinished round), or
+    an `outcome` that the step receives as soon as it is ready again, such as a signal that it had not yet read.
+    """
 
     digest: bytes
     results: list[bytes]
@@ -144,6 +149,7 @@ class Kept(Struct, array_like=True):
     items_before: int = 0  # see `Attempt`
     failed_at: list[int] | None = None  # items whose failure was tolerated: they count as ended
     last_error: StepError | None = None
+    is_fallback: bool = False  # `spawn` is used only if a retry computes other items; from level 20
 
 
 class Brought(Struct, array_like=True, frozen=True):
@@ -263,6 +269,7 @@ class Body(_Run, array_like=True):
     doubts: dict[int, str] | None = None
     is_summed: bool = False  # its steps leave no entries in the history when all goes well
     brought: dict[int, Brought] | None = None  # by segment; from feature level 15 on
+    loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
 
 
 class Parent(Struct, array_like=True, frozen=True):
@@ -356,6 +363,9 @@ class Execution(_Run, array_like=True, kw_only=True):
     )
     has_new_inputs: bool = False  # `shared` was begun with others, by the execution that it was forked from
     times_stopped: int = 0  # its tasks, at breakpoints: each goes on under a higher number. From level 17 on
+    retry_state: RetryState | None = None  # from feature level 20, like the next two fields
+    has_retry_state: bool = False  # False: it started at an earlier level (see run/legacy_retries.py)
+    stopped_by_parent: bool = False  # it was cancelled because its parent stopped waiting for it
 
 
 Scope = Execution | Body
@@ -752,6 +762,13 @@ def values_of(execution: Execution) -> Iterator[bytes]:
     for asked in execution.closed or ():
         yield from asked.values()
     yield from _values_kept(execution)
+
+
+def spawn_of(loop: Loop) -> Spawn:
+    """Return the request that started a loop's current items. The caller sets `step`."""
+    return Spawn(
+        0, loop.items, loop.max_concurrency, loop.tolerated_failures, loop.carry, loop.digest, loop.is_bare
+    )
 
 
 def spawned(kept: Kept) -> tuple[bytes, ...]:

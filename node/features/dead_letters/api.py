@@ -15,7 +15,15 @@ from node.api.bodies import AnyValue, encoded_value
 from node.api.marked_bodies import into_execution
 from node.api.openapi.schema import CHANGES_WITH_CONTENT, CURSOR_QUERY, LIMIT_QUERY, query
 from node.api.problems import ApiError, invalid_query
-from node.api.render import error_object, execution_reply, page_json, time_or_null, time_text, value_json
+from node.api.render import (
+    error_object,
+    execution_reply,
+    page_json,
+    time_or_null,
+    time_text,
+    value_json,
+    write_object,
+)
 from node.api.replies import AnyReply, Reply, StreamReply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call, Query
@@ -224,9 +232,10 @@ async def _execution(call: Call) -> str:
     row="dead_letters id",
 )
 async def redrive(call: Call) -> AnyReply:
-    """Try its step again under a new generation of the idempotency key, perhaps with an edited input.
+    """Run the step again, optionally with an edited input.
 
-    409 when its input cannot be edited.
+    A write that is in doubt keeps its idempotency key. A refused write, or an edited input, gets a new key. The
+    response is 409 if the input cannot be edited, or if a loop could repeat its writes.
     """
     fields = await call.read(RedriveBody)
     value = None if fields.input is UNSET else encoded_value(bytes(fields.input), "input")
@@ -398,7 +407,10 @@ def _object(letter: LetterView) -> dict[str, Any]:
         },
         "input_fixed_because": letter.no_edit or None,
         "value_refused_because": letter.no_value or None,
+        "in_doubt": letter.in_doubt,
     }
+    if letter.writes is not None:
+        document["writes"] = [write_object(write) for write in letter.writes]
     if letter.inputs is not None:
         document["inputs"] = {step: Raw(value_json(value)) for step, value in letter.inputs.items()}
         if letter.item is not None:

@@ -55,10 +55,19 @@ SCHEMAS: Final[dict[str, Json]] = {
                 **TEXT_OR_NULL,
                 "description": "Why no value can be its result; null: one can.",
             },
+            "in_doubt": {
+                "type": "boolean",
+                "description": "Whether a write of the step, its loop or its child may have taken effect.",
+            },
+            "writes": {
+                "type": "array",
+                "items": ref("Write"),
+                "description": "The in-doubt writes, and those that a redrive would send. Lists omit this field.",
+            },
             "inputs": {"type": "object", "description": "With ?inputs=1: what the step gets, by step."},
             "item": {"description": "With ?inputs=1, in a loop: its item and round."},
         },
-        optional=("inputs", "item"),
+        optional=("writes", "inputs", "item"),
     ),
     "DeadLetterPage": object_of(
         {"dead_letters": {"type": "array", "items": ref("DeadLetter")}, "cursor": TEXT_OR_NULL}

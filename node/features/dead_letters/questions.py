@@ -18,10 +18,14 @@ from node.caller import not_looking
 from node.cluster.questions import Ask, Change, Question
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.given_values import check_given_value
+from node.coordinator.leader.write_report import report_writes
 from node.coordinator.run import commands as c
+from node.coordinator.run.loop_progress import is_loop
+from node.coordinator.run.retry_tracking import belongs_to
+from node.coordinator.run.revival import why_writes_would_repeat
 from node.coordinator.state.deadletters import DeadLetter, letter_id, number_of
 from node.coordinator.state.journal import Kind
-from node.errors import NotFound, RequestInvalid
+from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.dead_letters.views import (
     SHOWN_CHARS_MAX,
     Action,
@@ -128,12 +132,14 @@ class GetLetter(Question[LetterView], frozen=True, tag=3):
         letter = _find(leader, self.id)
         state = leader.state
         view = view_of(state, letter)
-        if not self.with_inputs:
-            return view
         x = state.executions[letter.execution_id]
-        names = state.definitions[x.plan].plan.step_ids
-        values, item = seen(state, letter)
-        return replace(view, inputs={names[step]: value for step, value in values.items()}, item=item)
+        program = state.definitions[x.plan].program
+        if self.with_inputs:
+            values, item = seen(state, letter)
+            inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
+            view = replace(view, inputs=inputs, item=item)
+        writes = (await report_writes(leader, x, program, letter)).writes
+        return replace(view, writes=writes, in_doubt=any(write.in_doubt for write in writes))
 
 
 class PreviewLetters(Question[LetterChanges], frozen=True, tag=4):
@@ -174,6 +180,8 @@ class ChangeLetter(Change[ExecutionView], frozen=True, tag=40):
 
     async def _carry_out(self, leader: Coordinator, letter: DeadLetter) -> None:
         value = self.value
+        if self.action == "redrive":
+            _check_not_lost(leader, letter)
         if value is not None:
             _check_value(self.action, value, leader.settings.value_bytes_max)
             x = leader.state.executions[letter.execution_id]
@@ -315,6 +323,16 @@ async def _matching(
             continue
         if sees is None or sees(letter.workflow_id):
             yield letter
+
+
+def _check_not_lost(leader: Coordinator, letter: DeadLetter) -> None:
+    """Raise Conflict if the letter is a loop that would fail again at once, because it could repeat writes."""
+    x = leader.state.executions[letter.execution_id]
+    program = leader.state.definitions[x.plan].program
+    if is_loop(program, letter.segment):
+        is_redriven = belongs_to(program, letter.segment, letter.path)
+        if problem := why_writes_would_repeat(leader.state, x, program, is_redriven):
+            raise Conflict(f"{letter_id(letter.number)} was not redriven: {problem}")
 
 
 def _check_value(action: Action, value: bytes, bytes_max: int) -> None:

@@ -8,9 +8,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.leader.tasks import inputs_of
+from node.coordinator.operations import WriteView
+from node.coordinator.run.doubts import leaves_doubt
+from node.coordinator.run.loop_progress import LOOP_HAS_WRITTEN, is_loop, would_repeat
+from node.coordinator.run.retry_tracking import belongs_to, child_link
 from node.coordinator.state.deadletters import DeadLetter, letter_id
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.state import State, scope_at
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import Attempt, Execution, State, scope_at
 from node.values.fields import BigValue
 from workflow.messages import StepError
 
@@ -81,6 +86,8 @@ class LetterView(Struct, frozen=True, kw_only=True, array_like=True):
     no_value: str = ""
     inputs: dict[str, BigValue] | None = None  # where asked for: by step
     item: BigValue | None = None
+    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
+    writes: list[WriteView] | None = None  # only in the view of a single letter
 
 
 class LetterPage(Struct, frozen=True, array_like=True):
@@ -166,6 +173,8 @@ def view_of(state: State, letter: DeadLetter, *, in_list: bool = False) -> Lette
     attempt = scope.attempts[letter.segment]
     values, item = seen(state, letter)
     place = program.edit_place(letter.segment)
+    if would_repeat(x, program, scope, letter.segment):
+        place = LOOP_HAS_WRITTEN
     error = letter.error
     if in_list and len(error.message) > SHOWN_CHARS_MAX:
         error = replace(error, message=error.message[:SHOWN_CHARS_MAX])
@@ -195,4 +204,18 @@ def view_of(state: State, letter: DeadLetter, *, in_list: bool = False) -> Lette
         ),
         no_edit=place if isinstance(place, str) else "",
         no_value=program.cannot_resolve(letter.segment, scope.outputs) or "",
+        in_doubt=_is_in_doubt(state, x, program, attempt, letter),
     )
+
+
+def _is_in_doubt(state: State, x: Execution, program: Program, attempt: Attempt, letter: DeadLetter) -> bool:
+    if program.writes[letter.segment]:
+        return leaves_doubt(state.level, program, attempt, letter.error)
+    if x.retry_state is None:
+        return False
+    if not is_loop(program, letter.segment):
+        link = child_link(x, program, letter.segment, letter.path)
+        return link is not None and link.may_be_in_doubt
+    is_inside = belongs_to(program, letter.segment, letter.path)
+    children = [link for link in x.retry_state.children.values() if link.may_be_in_doubt]
+    return any(map(is_inside, x.retry_state.in_doubt.values())) or any(map(is_inside, children))

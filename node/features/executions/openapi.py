@@ -106,10 +106,35 @@ SCHEMAS: Final[dict[str, Json]] = {
             "started_at": TIME_OR_NULL,
             "finished_at": TIME_OR_NULL,
             "error": {"anyOf": [ref("ExecutionError"), {"type": "null"}]},
+            "in_doubt": {
+                "type": "boolean",
+                "description": "Whether the step is a write that may have taken effect, although it has no result.",
+            },
             "waits_for": TEXT_OR_NULL,
             "usage": {
                 "anyOf": [ref("Usage"), {"type": "null"}],
                 "description": "Of all its attempts, with the steps that ran in one task with it.",
+            },
+        }
+    ),
+    "Write": object_of(
+        {
+            "execution_id": {**TEXT, "description": "The execution that has the step, which may be a child."},
+            "step": TEXT,
+            "path": {"type": "array", "items": COUNT, "description": "Loop path; empty outside loops."},
+            "in_doubt": {"type": "boolean", "description": "Whether the write may have taken effect."},
+            "key": {
+                **TEXT_OR_NULL,
+                "description": "The idempotency key under which it may have taken effect.",
+            },
+            "retry_key": {
+                **TEXT_OR_NULL,
+                "description": "The key that a retry or redrive would send, with * for the index of each remaining "
+                "loop iteration. It is null if the write would not be sent again.",
+            },
+            "resolve": {
+                **TEXT_OR_NULL,
+                "description": "The command that supplies its result, if there is one.",
             },
         }
     ),

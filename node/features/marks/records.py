@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.run.counting import IN_CLEAR
+from node.coordinator.run.values import RECEIVED
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.deadletters import BY_POLICY
 from node.coordinator.state.journal import Entry, Kind, operation_entry, operation_of
@@ -127,14 +128,23 @@ class Record:
         if scope.brought:  # a retry of this fork waits anew, and computes the items of its loops
             scope.brought = {segment: Brought(each.given) for segment, each in scope.brought.items()}
         if scope.kept:
-            scope.kept = {at: replace(kept, spawn=None) for at, kept in scope.kept.items() if kept.digest}
+            scope.kept = {
+                at: replace(kept, spawn=None) if kept.digest else kept for at, kept in scope.kept.items()
+            }
         for segment, kept in (scope.kept or {}).items():
             await self._loop(self._recipe.first_steps[segment], kept)
 
     async def _loop(self, at: int, kept: Kept) -> None:
         sealer, classes = self._sealer, self._recipe.steps[at].failure
         kept.results = [await sealer.value(each, classes) for each in kept.results]
-        if kept.outcome is not None:
+        if kept.spawn is not None:  # the unfinished round of a `while_loop`
+            items = [await self._item(each, classes) for each in kept.spawn.items]
+            kept.spawn = replace(kept.spawn, items=items)
+        if kept.outcome is not None and kept.outcome.startswith(RECEIVED):
+            kept.outcome = RECEIVED + await self._signal(
+                kept.outcome.removeprefix(RECEIVED), self._recipe.classes
+            )
+        elif kept.outcome is not None:
             kept.outcome = array_of(
                 [await sealer.value(each, classes) for each in items_of(kept.outcome) or ()]
             )
@@ -143,6 +153,12 @@ class Record:
         kept.begun_bytes = sum(map(bytes_begun, (kept.begun or {}).values()))
         if len(kept.digest) == _PLAIN_DIGEST_BYTES and self._has_marked_items(at):
             kept.digest = (sealer.tenants or self._hider).digest(kept.digest)
+
+    async def _item(self, item: bytes, classes: Classes) -> bytes:
+        """Encrypt the fields of a loop item one by one, because the coordinator adds a field to the object."""
+        return object_of(
+            [(name, await self._sealer.value(each, classes)) for name, each in fields_of(item) or ()]
+        )
 
     def _has_marked_items(self, at: int) -> bool:
         """As a runner will find it at a retry. Where their digests differ, items that are done run again."""

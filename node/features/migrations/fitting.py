@@ -185,7 +185,9 @@ class Fit:
         program = self._old.program
         letter = self._state.deadletters.letters[attempt.dead] if attempt.dead else None
         is_unsure = (
-            attempt.is_unsure if letter is None else leaves_doubt(self._state.level, attempt, letter.error)
+            attempt.is_unsure
+            if letter is None
+            else leaves_doubt(self._state.level, program, attempt, letter.error)
         )
         if letter is None and not is_unsure:
             return
@@ -250,7 +252,7 @@ class Fit:
 def _has_rounds(attempt: Attempt | None, kept: Kept | None) -> bool:
     if attempt is not None and (attempt.loop is not None or attempt.resume is not None):
         return True
-    return kept is not None and bool(any(kept.results) or kept.begun or kept.outcome)
+    return kept is not None and bool(any(kept.results) or kept.begun or kept.outcome or kept.items_before)
 
 
 def _starts_writes(program: Program, segment: int) -> bool:
@@ -263,7 +265,9 @@ def _starts_writes(program: Program, segment: int) -> bool:
 
 def _child_writes(state: State, id: str) -> bool:
     """May it have written; or may it yet, when it is left to go on alone?"""
-    child = state.executions[id]
+    child = state.executions.get(id)
+    if child is None:
+        return True  # It has ended, and is about to be continued.
     program = state.definitions[child.plan].program
     goes_on = child.parent is not None and child.parent.on_cancel != "cancel"
     return child.migrated is not None or any(

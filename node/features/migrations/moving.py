@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from node.coordinator.run import judged
 from node.coordinator.run.limits import let_in
 from node.coordinator.run.operators import hold_ready, release_held
+from node.coordinator.run.retry_tracking import input_replaced
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.asked import ENDED
 from node.coordinator.state.effects import TimerKey, TimerSet
@@ -114,6 +115,7 @@ def _end_waits(t: Transition, x: Execution, versions: Versions, fit: Fit) -> Non
         _hold_instead(t, x, x, attempt)
         attempt.expires, attempt.heartbeat = 0.0, None
         if child is not None:
+            input_replaced(x, program, attempt.segment, ())
             t.leave_child(child)
     for scope, attempt in fit.redriven:
         if attempt.dead:  # that of a reminder has gone with its question
@@ -260,10 +262,10 @@ def _tell_others(t: Transition, x: Execution, versions: Versions) -> None:
     for scope in scopes_of(x):
         for at, attempt in scope.attempts.items():
             if attempt.stage == Stage.CHILD:
-                child = t.state.executions[attempt.name or ""]
-                assert child.parent is not None, "it is waited for"
-                t.touch(child)
-                child.parent = replace(child.parent, segment=at, attempt=attempt.number)
+                child = t.state.executions.get(attempt.name or "")
+                if child is not None and child.parent is not None:  # Otherwise it is about to be continued.
+                    t.touch(child)
+                    child.parent = replace(child.parent, segment=at, attempt=attempt.number)
             elif attempt.dead:
                 letter, queue = letters.letters[attempt.dead], versions.new.program.queues[at]
                 letters.renew(replace(letter, segment=at, queue=queue, workflow_version=x.workflow_version))

@@ -33,11 +33,12 @@ from node.api.openapi.schema import (
     TIME_OR_NULL,
     Json,
     object_of,
+    ref,
 )
 from node.api.problems import ApiError, invalid_value
 from node.api.questions import Signal, SignalTo
 from node.api.refusals import KeepsRefusals, StepRefusal
-from node.api.render import execution_reply, time_or_null, time_text
+from node.api.render import execution_reply, time_or_null, time_text, write_object
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
@@ -337,6 +338,8 @@ def _why_object(why: Why) -> dict[str, Any]:
         "to_change": why.to_change,
         "reasons": [_reason_object(reason) for reason in why.reasons],
         "more": why.more,
+        "writes": [write_object(write) for write in why.writes],
+        "more_writes": why.has_more_writes,
     }
 
 
@@ -405,6 +408,12 @@ SCHEMAS: Final[dict[str, Json]] = {
                 ),
             },
             "more": {"type": "integer", "minimum": 0, "description": "Reasons that were left out."},
+            "writes": {
+                "type": "array",
+                "items": ref("Write"),
+                "description": "In-doubt writes, then the writes that a retry would send, including those of children.",
+            },
+            "more_writes": {"type": "boolean", "description": "Whether the list of writes was cut off."},
             "refused": {
                 "type": "array",
                 "description": "What the access rules have refused to its steps, also where they went on.",

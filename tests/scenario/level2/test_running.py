@@ -369,16 +369,16 @@ async def test_a_loop_that_failed_before_an_upgrade_goes_on_after_it():
     assert [shop.asked.count(order) for order in "012"] == [1] * 3
 
 
-async def test_a_loop_with_other_items_begins_anew():
+async def test_a_loop_that_computes_other_items_continues_with_its_original_ones():
     shop = Shop("3")
     async with level2(http=shop) as node_:
         view = await node_.run(orders("{{ [1, 3, toEpochMillis(now())] }}", tolerated_failures=0))
         assert view.status == "failed"
         shop.refused.clear()
-        shop.asked.clear()
+        sent, shop.asked = shop.asked, []
         await node_.engine.operate(view.id, Retry(by="ann"))
         assert (await node_.end(view.id)).status == "completed"
-    assert shop.asked[:2] == ["1", "3"]
+    assert sorted(sent + shop.asked) == sorted(["1", "3", "3", max(sent + shop.asked, key=len)])
 
 
 async def test_a_loop_behind_which_retry_stands_goes_on_too():
@@ -396,7 +396,7 @@ async def test_a_loop_behind_which_retry_stands_goes_on_too():
     assert [shop.asked.count(order) for order in "01245"] == [1] * 5
 
 
-async def test_a_loop_that_is_tried_again_repeats_its_rounds_under_their_keys():
+async def test_a_loop_that_is_tried_again_continues_at_the_failed_round():
     server = Server(HttpResponse(200, {}, b""), HttpResponse(503, {}, b""), *[HttpResponse(200, {}, b"")] * 2)
     payload = {
         "nodes": [
@@ -412,7 +412,7 @@ async def test_a_loop_that_is_tried_again_repeats_its_rounds_under_their_keys():
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     keys = [(request.headers or {})["idempotency-key"].partition(":")[2] for request in server.asked]
-    assert keys == ["post:0", "post:1", "post:0", "post:1"]
+    assert keys == ["post:0", "post:1", "post:1"]
 
 
 async def test_variables_travel_from_step_to_step_and_into_loops():

@@ -101,6 +101,9 @@ class FakeWorkers:
             if result is not None:
                 self.finish(task, result)
 
+    def give_back(self, key: Any) -> None:
+        """Do nothing, because every task starts as soon as it arrives."""
+
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:

@@ -287,7 +287,7 @@ def test_cancel_waits_until_every_running_attempt_has_reported():
     m = Machine(plan)
     x = m.start(plan)
     fx = m.do(c.Cancel("x", ""))
-    assert sorted(fx.cancels) == [("x", 0, (), 1), ("x", 1, (), 1)]
+    assert (fx.ends, fx.cancels) == ([("x", 0, (), 1)], [("x", 1, (), 1)]), "only the write may finish"
     m.report(x, 0, done(plan, 0))
     assert x.status == ""
     lost(m, x, 1)

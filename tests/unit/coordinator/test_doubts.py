@@ -26,15 +26,21 @@ def test_a_write_keeps_its_key_when_it_was_redriven_and_did_not_run_again() -> N
 
 
 @pytest.mark.parametrize(
-    ("code", "retryable", "end"),
-    [("schedule_to_start", True, ""), ("http_status", True, ""), ("http_status", False, ":g1")],
+    ("level", "code", "retryable", "end"),
+    [
+        (19, "schedule_to_start", True, ""),
+        (19, "http_status", True, ""),
+        (19, "http_status", False, ":g1"),
+        (LEVEL, "schedule_to_start", True, ""),
+        (LEVEL, "http_status", False, ""),
+    ],
 )
-def test_an_attempt_that_was_not_heard_says_nothing_of_those_before(
-    code: str, retryable: bool, end: str
+def test_a_later_attempt_says_nothing_of_those_before(
+    level: int, code: str, retryable: bool, end: str
 ) -> None:
     plan = make_plan([Seg(effect="write", policy=retrying(2))])
     m = Machine(plan)
-    m.do(c.RaiseLevel(LEVEL))
+    m.do(c.RaiseLevel(level))
     x = m.start(plan)
     m.report(x, 0, failed("s0", code="timeout"))
     m.do(c.TimerFired(x.id, 0, (), m.attempt(x, 0).number), after=100.0)

@@ -203,7 +203,7 @@ def test_a_short_loop_has_each_step_in_the_history() -> None:
 def test_an_item_goes_on_at_the_step_that_is_missing() -> None:
     m, x = machine(ITEMS[:4])
     m.report(x, 1, done(PLAN, 1), path=(0,))
-    m.report(x, 2, failed("s2", code="http_status"), path=(0,))
+    m.report(x, 2, failed("s2", code="http_status", retryable=False), path=(0,))
     m.report(x, 1, done(PLAN, 1), path=(1,))  # it was on its way, and the step behind it does not begin
     m.report(x, 3, done(PLAN, 3))
     x = again(m, x)
@@ -266,7 +266,7 @@ def test_writes_that_run_when_another_one_fails_may_end() -> None:
     assert [key[1:3] for key in fx.ends] == [(1, (1,))]
     assert fx.cancels == []
     fx = m.do(c.Cancel(x.id, "enough"))
-    assert {key[1] for key in fx.cancels} == {1, 3}, "whoever cancels does not wait for them"
+    assert ({key[1] for key in fx.ends}, fx.cancels) == ({1, 3}, []), "a cancellation waits for them too"
 
 
 def test_results_that_take_too_much_are_told_before_the_other_items_run() -> None:

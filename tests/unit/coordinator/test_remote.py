@@ -384,11 +384,24 @@ async def test_a_worker_that_reports_twice_while_it_is_removed_is_refused_and_en
 async def test_cancel_reaches_the_worker_and_is_acknowledged_by_its_outcome(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
         await only(cluster, "w1")
-        id = await cluster.start("write")
+        id = await cluster.start("read")
         await cluster.until(lambda: cluster.where(id))
         await cluster.coordinator.cancel(id)
         assert (await cluster.ended(id)).status == "cancelled"
         assert len(cluster.net.sent(CancelAttempts, "w1")) == 1
+
+
+@virtual
+async def test_cancel_takes_back_a_write_that_waits_at_its_worker(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
+        await only(cluster, "w1")
+        id = await cluster.start("write")
+        await cluster.until(lambda: cluster.where(id))
+        pool = cluster.workers["w1"].pool
+        pool.unbegun.update(pool.frames)
+        await cluster.coordinator.cancel(id)
+        assert (await cluster.ended(id)).status == "cancelled"
+        assert (pool.started, pool.cancelled) == ([], [])
 
 
 @virtual

@@ -306,10 +306,29 @@ async def test_tasks_of_a_deposed_leader_that_still_knows_nothing_are_refused(tm
 
 
 @virtual
-async def test_a_cancel_during_a_takeover_stops_the_attempt_where_it_runs(tmp_path):
+async def test_a_cancel_during_a_takeover_waits_for_a_running_write(tmp_path):
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1", "w2"), behave=stays) as cluster:
         await only(cluster, "w1")
         id = await cluster.start("write")
+        await cluster.until(lambda: cluster.where(id) == ["w1"])
+        cluster.net.cut("v2", "w1")
+        cluster.elect("v2")
+        await asyncio.sleep(0.1)
+        await cluster.coordinator.cancel(id)
+        cluster.net.connect("v2", "w1")
+        await asyncio.sleep(60)
+        pool = cluster.workers["w1"].pool
+        assert pool.cancelled == []
+        pool.finish(next(iter(pool.frames)), done(PLANS["write"], 0))
+        ended = await cluster.ended(id, 1.0)
+        assert (ended.status, list(ended.node_results)) == ("cancelled", ["s0"])
+
+
+@virtual
+async def test_a_cancel_during_a_takeover_stops_the_attempt_where_it_runs(tmp_path):
+    async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1", "w2"), behave=stays) as cluster:
+        await only(cluster, "w1")
+        id = await cluster.start("read")
         await cluster.until(lambda: cluster.where(id) == ["w1"])
         cluster.net.cut("v2", "w1")
         cluster.elect("v2")

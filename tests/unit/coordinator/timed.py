@@ -68,6 +68,9 @@ class Node:
             (self._backlog.append if frame.size is None else self._begin)(frame)
         self._fill()
 
+    def give_back(self, key: Any) -> None:
+        """Do nothing, because every task starts as soon as it arrives."""
+
     def cancel(self, *key: Any, gently: bool = False) -> None:
         if key in self._ends:
             self._ends[key][0].cancel()

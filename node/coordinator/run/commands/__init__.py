@@ -9,6 +9,7 @@ from typing import Final
 
 from node.coordinator.run.commands.breakers import ForceBreaker, MoveBreaker, ParkAttempts, ReleaseAttempts
 from node.coordinator.run.commands.breakpoints import Continue, NoteProblem
+from node.coordinator.run.commands.children import ContinueChild
 from node.coordinator.run.commands.executions import (
     Cancel,
     Completed,
@@ -112,6 +113,7 @@ __all__ = [
     "Completed",
     "Configure",
     "Continue",
+    "ContinueChild",
     "CountDropped",
     "CountNodeTime",
     "CountRefused",

@@ -297,6 +297,7 @@ class Cancel(Command, frozen=True, tag=7):
             return Refused("not_found", f"execution {self.id} is not running")
         t.touch(x, self)
         if x.ending:
+            x.stopped_by_parent = False
             return x
         x.journal.append(Entry(Kind.CANCELLING, t.now, text=self.reason))
         text = f"cancelled: {self.reason}" if self.reason else "cancelled"

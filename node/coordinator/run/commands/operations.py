@@ -12,11 +12,13 @@ from node.coordinator.run.marking import give_row, why_closed
 from node.coordinator.run.moves import Inherited
 from node.coordinator.run.operations import asked, cannot_skip, is_repetition, remember, segment_of
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
+from node.coordinator.run.retry_tracking import resolved_by_person, retried_by_person
+from node.coordinator.run.revival import revive, why_values_are_gone
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Told
 from node.coordinator.state.effects import Accepted, Answer, Refused
 from node.coordinator.state.journal import Entry, Kind, operation_entry
-from node.coordinator.state.levels import RECORDING_LEVEL
+from node.coordinator.state.levels import LEVEL_0_23, RECORDING_LEVEL
 from node.coordinator.state.members import Paused
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
@@ -125,18 +127,13 @@ class Revive(Command, frozen=True, tag=34):
         definition = state.definitions.get(x.plan)
         if definition is None:
             return Refused("definition_unknown", "the definition is not stored; send it along")
-        missing = state.payloads.unknown(x.tenant, self.value, *values_of(x))
-        missing = missing or why_closed(state, x.key_rows or ())
-        if missing:
+        if missing := why_values_are_gone(state, x, self.value):
             return Refused("conflict", f"execution {x.id} cannot go on: {missing}")
         program = definition.program
-        t.note_before(x, is_migration=False)
-        x.generation += 1
-        t.bring(x, definition)
+        revive(t, x, definition, asked(self))
+        retried_by_person(x)
         t.note_asker(x)
         remember(x, self.key)
-        entry = operation_entry(t.now, "execution_retried", **asked(self), generation=x.generation)
-        x.journal.append(entry)
         if self.step >= 0:
             segment = segment_of(program, self.step)
             local = program.local[segment]
@@ -146,12 +143,12 @@ class Revive(Command, frozen=True, tag=34):
             x.outputs[self.step] = self.value
             if state.level >= 3:
                 t.forget_loop(x, x, segment)  # what its items have done counts no more
+            resolved_by_person(x, program, segment, ())
             _record_skip(t, x, program, segment, (), self)
         if x.starter is not None and not any(x.phases):
             t.begin(x, program)  # it never began: it still needs its turn, and what it comes after
         else:
-            t.limit_time(x)
-            t.reopen(x, program, x)
+            t.begin_again(x, program)
         return x
 
     def told(self) -> Told:
@@ -244,6 +241,7 @@ class Fork(Command, frozen=True, tag=36):
         entries = [Entry(Kind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
         x.recording = 0
+        x.has_retry_state = state.level >= LEVEL_0_23
         t.bring(x, definition)
         if self.row is not None:
             give_row(t, x, self.row, around=self.row.follows)

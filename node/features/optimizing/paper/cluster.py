@@ -89,6 +89,9 @@ class _Pool:
     def submit(self, tasks: list[TaskFrame]) -> None:
         """See Workers."""
 
+    def give_back(self, key: AttemptKey) -> None:
+        """Do nothing, because every task starts as soon as it arrives."""
+
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:

@@ -1,0 +1,127 @@
+"""The command that continues a child execution after its parent has retried the step that started it."""
+
+from __future__ import annotations
+
+from node.coordinator.run.children import (
+    attach,
+    continue_child,
+    deliver,
+    is_attached,
+    may_be_in_doubt,
+    outcome_of,
+)
+from node.coordinator.run.loop_progress import CANNOT_CONTINUE
+from node.coordinator.run.retry_tracking import child_link, retried_by_person
+from node.coordinator.run.revival import revive, why_values_are_gone, why_writes_would_repeat
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Own
+from node.coordinator.state.effects import Answer, EndedChild
+from node.coordinator.state.levels import LEVEL_0_23
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import (
+    Attempt,
+    Definition,
+    Execution,
+    Scope,
+    Stage,
+    State,
+    decode_execution,
+    scope_at,
+)
+from workflow import codec
+
+Waiting = tuple[Execution, Program, Scope, Attempt]
+
+
+class ContinueChild(Own, frozen=True, tag=43):
+    """Continue a child from where it failed, or give its result to the parent if it has completed.
+
+    `apply` cannot read the history, so the leader sends the child's `record`. If there is none, `problem` says why, or
+    is empty because the child was running again.
+    """
+
+    feature_level = LEVEL_0_23
+    child: EndedChild
+    record: bytes = b""
+    problem: str = ""
+
+    def apply(self, t: Transition) -> Answer:
+        waiting = waiting_step(t.state, self.child)
+        if waiting is None:
+            return None
+        x, _, scope, attempt = waiting
+        if self.child.child_id in t.state.executions or not (self.record or self.problem):
+            continue_child(t, x, scope, attempt)
+            return None
+        child = decode_execution(self.record) if self.record else None
+        definition = t.state.definitions.get(child.plan) if child is not None else None
+        if child is None:
+            self._fail(t, waiting, self.problem)
+        elif definition is None:
+            continue_child(
+                t, x, scope, attempt
+            )  # The definition was dropped just now, so the leader sends it again.
+        else:
+            self._continue(t, waiting, child, definition)
+        return None
+
+    def _continue(self, t: Transition, waiting: Waiting, child: Execution, definition: Definition) -> None:
+        x, program, scope, attempt = waiting
+        link, limits = child_link(x, program, attempt.segment, scope.path), t.state.limits
+        is_manual = link is not None and link.is_manual_retry
+        if problem := why_values_are_gone(t.state, child):
+            self._fail(t, waiting, problem)
+        elif child.status == "completed" or (
+            child.status == "cancelled" and not (is_manual or child.stopped_by_parent)
+        ):
+            deliver(t, *waiting, outcome_of(child, definition), may_be_in_doubt(child))
+        elif child.status == "terminated":
+            self._fail(t, waiting, "it was terminated")
+        elif len(child.journal) > limits.journal_max:
+            self._fail(t, waiting, "its history is too long (limit journal_max)")
+        elif problem := why_writes_would_repeat(t.state, child, definition.program):
+            self._fail(t, waiting, problem)
+        elif len(t.state.executions) >= limits.executions_max:
+            text = f"{len(t.state.executions)} executions are running (limit executions_max)"
+            self._deliver_error(t, waiting, "limit_exceeded", text)
+        else:
+            revive(t, child, definition, {"parent": x.id})
+            attach(child, x, attempt)
+            if is_manual:
+                retried_by_person(child)
+            t.begin_again(child, definition.program)
+
+    def _fail(self, t: Transition, waiting: Waiting, reason: str) -> None:
+        text = (
+            f"it cannot be continued: {reason}. A new child could repeat its writes, so none was started. Supply this "
+            "step's result, or fork the execution"
+        )
+        self._deliver_error(t, waiting, CANNOT_CONTINUE, text)
+
+    def _deliver_error(self, t: Transition, waiting: Waiting, code: str, message: str) -> None:
+        error = {"code": code, "message": message, "node": None}
+        outcome = {
+            "execution_id": self.child.child_id,
+            "status": "failed",
+            "error": error,
+            "final_output": None,
+        }
+        deliver(t, *waiting, codec.encode(outcome), True)
+
+
+def waiting_step(state: State, child: EndedChild) -> Waiting | None:
+    """Return the parent's step if it still waits for the child to be continued."""
+    x = state.executions.get(child.parent_id)
+    if x is None:
+        return None
+    program = state.definitions[x.plan].program
+    if child.step not in program.first_steps:
+        return None
+    segment = program.first_steps.index(child.step)
+    scope = scope_at(x, program, segment, child.path)
+    attempt = scope.attempts.get(segment) if scope is not None else None
+    if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.child_id:
+        return None
+    return (
+        None if is_attached(state.executions.get(child.child_id), attempt) else (x, program, scope, attempt)
+    )

@@ -1,0 +1,53 @@
+"""The facts that an execution stores so that running a step again does not repeat a write. From feature level 20.
+
+Entries are identified by step ID and loop path. They therefore outlive the loop iteration that created them, and a
+migration does not change them.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False):
+    """A write that may have taken effect, and has neither succeeded nor been resolved by a person."""
+
+    step: str
+    path: tuple[int, ...]
+    key_suffix: str  # the part of its idempotency key that follows the step ID and the loop path
+
+
+class ChildLink(Struct, array_like=True, gc=False):
+    """The child execution of a `sub_workflow` step. A retry of the step continues this execution."""
+
+    step: str
+    path: tuple[int, ...]
+    execution_id: str
+    may_be_in_doubt: bool = True  # False once the child has ended without an in-doubt write
+    is_manual_retry: bool = False  # a person retried the step, so a cancelled child is continued too
+
+
+class LostLoop(Struct, array_like=True, frozen=True, gc=False):
+    """A loop that must not run again, because it is no longer known which of its writes have succeeded."""
+
+    step: str
+    path: tuple[int, ...]
+
+
+class RetryState(Struct, array_like=True):
+    """The entries of one execution, by `place_key`."""
+
+    in_doubt: dict[str, InDoubtWrite] = {}
+    children: dict[str, ChildLink] = {}
+    lost_loops: dict[str, LostLoop] = {}
+    loop_edits: int = 0  # how often a loop was redriven with an edited input
+
+    @property
+    def size(self) -> int:
+        """The number of entries."""
+        return len(self.in_doubt) + len(self.children) + len(self.lost_loops)
+
+
+def place_key(step: str, path: tuple[int, ...]) -> str:
+    """Return the text that identifies a step in one loop iteration. It is also part of the idempotency key."""
+    return f"{step}:{'.'.join(map(str, path))}" if path else step

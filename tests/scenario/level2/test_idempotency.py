@@ -1,0 +1,472 @@
+"""A write is never repeated under a new key, whichever way its step runs again.
+
+The workflows of `../shared/cases/retries` run on the real coordinator, against a service that honours idempotency keys.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import Counter
+from itertools import pairwise
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+
+from node.coordinator.operations import Fork, Pause, Retry, Skip, Terminate
+from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.limits import Limits
+from node.errors import Conflict, NotFound
+from node.features.dead_letters.questions import ChangeLetter, GetLetter
+from tests.level2_rig import level2, results
+from tests.unit.coordinator.rig import raise_level
+from tests.waiting import until
+from workflow import codec
+from workflow.steps.base import HttpFailed, HttpResponse
+
+CASES = Path(__file__).parents[4] / "shared" / "cases" / "retries"
+RETRY_TWICE = {"retry": {"max_attempts": 2, "initial_interval_s": 0.001}}
+DEAD_LETTER = {"on_exhausted": "dead_letter"}
+
+
+class Service:
+    """`?fail=402` refuses the first request, `?lose=504` applies it and responds with an error, and `?then=409` refuses
+    the second one. `?sleep` holds a request until `may_respond` is set."""
+
+    def __init__(self):
+        self.requests = []  # (path, key without the execution ID)
+        self.effects = []  # path, followed by the body if there is one
+        self.may_respond = asyncio.Event()
+        self._keys, self._counts = set(), Counter()
+
+    async def __call__(self, request):
+        url, key = urlsplit(request.url), request.headers.get("idempotency-key")
+        query = dict(parse_qsl(url.query, keep_blank_values=True))
+        self.requests.append((url.path, key and key.partition(":")[2]))
+        self._counts[request.url] += 1
+        count = self._counts[request.url]
+        if refusal := query.get({1: "fail", 2: "then"}.get(count)):
+            return HttpResponse(int(refusal), {}, b"")
+        if key is not None and key not in self._keys:
+            self._keys.add(key)
+            self.effects.append(url.path + (request.body or b"").decode().replace(" ", ""))
+        if "sleep" in query:
+            await self.may_respond.wait()
+        if count == 1 and query.get("lose") == "all":
+            raise HttpFailed("no response")
+        return HttpResponse(int(query.get("lose", 200)) if count == 1 else 200, {}, b"")
+
+    def keys(self, path):
+        return [key for each, key in self.requests if each == path]
+
+
+def case(name):
+    if not CASES.exists():
+        pytest.skip("../shared is not there")
+    return json.loads((CASES / f"{name}.json").read_text())
+
+
+def post(id, query="", policy=None, **data):
+    data = {"method": "POST", "url": f"http://127.0.0.1/{id}?{query}", **data}
+    return {"id": id, "type": "http", "data": data, "policy": policy or {}}
+
+
+def call(policy=None, **data):
+    data = {"workflow_id": "child", **data}
+    return {"id": "call", "type": "sub_workflow", "data": data, "policy": policy or {}}
+
+
+def chain(*steps):
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
+    return {"language": 2, "nodes": list(steps), "edges": edges}
+
+
+def paged(query, policy=None):
+    """Three rounds, of which the last has this query."""
+    return {
+        "nodes": [
+            {"id": "loop", "type": "while_loop", "data": {"condition": "index < 3"}, "policy": policy or {}},
+            post("send", url="http://127.0.0.1/send{{ item == 2 ? '?" + query + "' : '' }}"),
+            {"id": "next", "type": "expression", "data": {"expression": "(item ?? 0) + 1"}},
+        ],
+        "edges": [
+            {"source": "loop", "sourceHandle": "body", "target": "send"},
+            {"source": "send", "target": "next"},
+        ],
+    }
+
+
+async def retry(node, id):
+    await node.engine.operate(id, Retry())
+    view = await node.end(id)
+    check_invariants(node.engine.state)
+    return view
+
+
+async def child_of(node, id):
+    waits = [event.detail.get("waits_for", "") for event in await node.engine.history(id)]
+    return next(each for each in reversed(waits) if each.startswith("child ")).removeprefix("child ")
+
+
+async def letter(node):
+    await until(lambda: node.engine.state.deadletters.letters)
+    return await GetLetter(f"dl-{max(node.engine.state.deadletters.letters)}").answer(node.engine)
+
+
+async def redrive(node, found, edited=None):
+    value = None if edited is None else codec.encode(edited)
+    await ChangeLetter("redrive", found.id, found.execution_id, value).answer(node.engine, False)
+
+
+def summary(writes):
+    """(step, in doubt, key that a retry sends) of each, without the execution ID."""
+    return [(each.step, each.in_doubt, each.retry_key.partition(":")[2]) for each in writes]
+
+
+@pytest.fixture
+def service():
+    return Service()
+
+
+@pytest.fixture
+async def node(service):
+    async with level2(http=service) as running:
+        yield running
+
+
+# Sub-workflows
+
+
+async def test_retrying_a_parent_continues_its_child(node, service):
+    await node.register("fulfil", case("child-fulfil"))
+    failed = await node.run(case("sub-retry"))
+    child_id = await child_of(node, failed.id)
+    completed = await retry(node, failed.id)
+    assert results(completed)["sub"]["execution_id"] == child_id
+    assert [path for path, _ in service.requests] == ["/charge", "/ship", "/ship"]
+
+
+async def test_a_retry_policy_continues_the_child(node, service):
+    await node.register("fulfil", case("child-fulfil"))
+    assert (await node.run(case("sub-retry-policy"))).status == "completed"
+    assert service.effects == ['/charge{"order":7}', "/ship"]
+
+
+async def test_the_parent_takes_the_result_of_a_child_that_was_retried_separately(node, service):
+    await node.register("fulfil", case("child-fulfil"))
+    failed = await node.run(case("sub-retry"))
+    await retry(node, await child_of(node, failed.id))
+    assert (await retry(node, failed.id)).status == "completed"
+    assert [path for path, _ in service.requests] == ["/charge", "/ship", "/ship"]
+
+
+async def test_the_parent_waits_for_a_child_whose_separate_retry_is_still_running(node, service):
+    await node.register("child", chain(post("charge"), post("ship", "fail=402&sleep")))
+    failed = await node.run(chain(call()))
+    await node.engine.operate(await child_of(node, failed.id), Retry())
+    await node.engine.operate(failed.id, Retry())
+    await until(lambda: node.engine.state.executions[failed.id].parked)
+    service.may_respond.set()
+    assert (await node.end(failed.id)).status == "completed"
+    assert service.effects == ["/charge", "/ship"]
+
+
+async def test_only_a_person_continues_a_child_that_a_person_cancelled(node, service):
+    await node.register("child", chain(post("charge", "sleep"), post("ship")))
+    parent = await node.start(chain(call(RETRY_TWICE)))
+    await until(lambda: service.effects)
+    await node.engine.cancel(await child_of(node, parent.id))
+    service.may_respond.set()
+    assert ((await node.end(parent.id)).error.code, service.effects) == ("cancelled", ["/charge"])
+    assert (await retry(node, parent.id)).status == "completed"
+    assert [path for path, _ in service.requests] == ["/charge", "/ship"]
+
+
+async def test_a_terminated_child_is_neither_continued_nor_replaced(node, service):
+    await node.register("child", chain(post("charge", "sleep")))
+    parent = await node.start(chain(call(RETRY_TWICE)))
+    await until(lambda: service.effects)
+    await node.engine.operate(await child_of(node, parent.id), Terminate())
+    assert (await node.end(parent.id)).error.code == "terminated"
+    assert (await retry(node, parent.id)).error.code == "cannot_continue"
+    assert summary((await node.engine.why(parent.id)).writes) == [("charge", True, "")]
+    assert len(service.requests) == 1
+
+
+async def test_a_child_whose_record_has_expired_is_not_replaced(node, service, monkeypatch):
+    await node.register("child", chain(post("charge"), post("ship", "fail=402")))
+    failed = await node.run(chain(call()))
+    child_id, read = await child_of(node, failed.id), node.engine._ended
+
+    async def without_child(id):
+        if id == child_id:
+            raise NotFound("expired")
+        return await read(id)
+
+    monkeypatch.setattr(node.engine, "_ended", without_child)
+    assert (await retry(node, failed.id)).error.code == "cannot_continue"
+    assert service.effects == ["/charge"]
+
+
+async def test_a_child_without_effects_starts_from_its_beginning(node, service):
+    await node.register("child", chain(post("token", method="GET"), post("poll", "fail=401", method="GET")))
+    assert (await node.run(chain(call(RETRY_TWICE)))).status == "completed"
+    assert [path for path, _ in service.requests] == ["/token", "/poll", "/token", "/poll"]
+
+
+async def test_an_edited_input_starts_a_new_child(node, service):
+    await node.register("child", chain(post("charge", "fail=402", body="{{ inputs.card }}")))
+    await node.start(
+        chain({"id": "card", "type": "set", "data": {"values": {"card": "old"}}}, call(DEAD_LETTER))
+    )
+    found = await letter(node)
+    await redrive(node, found, {"card": "new"})
+    assert ((await node.end(found.execution_id)).status, service.effects) == ("completed", ["/chargenew"])
+
+
+# Loops
+
+
+async def test_retrying_a_while_loop_continues_at_the_failed_round(node, service):
+    failed = await node.run(case("while-retry"))
+    assert results(await retry(node, failed.id))["loop"]["iterations"] == 3
+    assert service.effects == ['/send{"page":0}', '/send{"page":1}', '/send{"page":2}']
+    assert len(service.requests) == 4
+
+
+async def test_a_finished_while_loop_does_not_run_again_when_the_step_after_it_fails(node, service):
+    payload = paged("")
+    payload["nodes"].append({"id": "broken", "type": "expression", "data": {"expression": "1 / 0"}})
+    payload["edges"].append({"source": "loop", "sourceHandle": "done", "target": "broken"})
+    failed = await node.run(payload)
+    assert (await retry(node, failed.id)).error.node == "broken"
+    assert service.keys("/send") == ["send:0", "send:1", "send:2"]
+
+
+@pytest.mark.parametrize(("items", "is_accepted"), [(["fail=402"], True), (["ok", "fail=402"], False)])
+async def test_the_items_of_a_loop_can_be_edited_only_until_it_has_written(node, service, items, is_accepted):
+    payload = chain(
+        {"id": "items", "type": "expression", "data": {"expression": json.dumps(items)}},
+        {"id": "each", "type": "for_each", "data": {"max_concurrency": 1}, "policy": DEAD_LETTER},
+    )
+    payload["nodes"].append(
+        post("send", url="http://127.0.0.1/send{{ item == 'fail=402' ? '?fail=402' : '' }}")
+    )
+    payload["edges"].append({"source": "each", "sourceHandle": "item", "target": "send"})
+    await node.start(payload)
+    found = await letter(node)
+    assert bool(found.no_edit) != is_accepted
+    if is_accepted:
+        await redrive(node, found, ["other"])
+        assert (await node.end(found.execution_id)).status == "completed"
+        assert service.keys("/send") == ["send:0", "send:0:e1"]
+    else:
+        with pytest.raises(Conflict):
+            await redrive(node, found, ["other"])
+
+
+async def test_a_loop_whose_progress_was_too_large_to_store_is_not_retried(service):
+    payload = chain({"id": "each", "type": "for_each", "data": {"items": [1]}})
+    big = {"id": "big", "type": "expression", "data": {"expression": "range(0, 100)"}}
+    body = chain(big, post("charge"), post("ship", "fail=402"))
+    payload["nodes"] += body["nodes"]
+    payload["edges"] += [{"source": "each", "sourceHandle": "item", "target": "big"}, *body["edges"]]
+    async with level2(http=service, limits=Limits(loop_results_bytes_max=50)) as node:
+        failed = await node.run(payload)
+        with pytest.raises(Conflict):
+            await retry(node, failed.id)
+    assert len(service.requests) == 2
+
+
+# In-doubt writes
+
+
+async def test_a_retry_after_504_uses_the_same_key(node, service):
+    failed = await node.run(case("gateway-504"))
+    assert failed.error.code == "http_status"
+    (write,) = (await node.engine.why(failed.id)).writes
+    assert (write.in_doubt, write.key, write.retry_key) == (True, f"{failed.id}:pay", f"{failed.id}:pay")
+    assert write.resolve == f"thaiyyal-node skip {failed.id} pay --value JSON"
+    assert (await retry(node, failed.id)).status == "completed"
+    assert (service.keys("/pay"), (await node.engine.why(failed.id)).writes) == (["pay", "pay"], [])
+
+
+@pytest.mark.parametrize(
+    ("query", "keys"),
+    [
+        ("lose=502&then=409", ["pay", "pay", "pay"]),
+        ("lose=all&then=401", ["pay", "pay", "pay"]),
+        ("fail=402&then=402", ["pay", "pay:r1", "pay:r2"]),
+        ("fail=402&then=504", ["pay", "pay:r1", "pay:r1"]),
+    ],
+)
+async def test_a_redrive_changes_the_key_only_if_every_attempt_was_refused(node, service, query, keys):
+    started = await node.start(chain(post("pay", query, DEAD_LETTER)))
+    for next_key in keys[1:]:
+        found = await letter(node)
+        assert summary(found.writes) == [("pay", found.in_doubt, next_key)]
+        assert found.in_doubt == (next_key == service.keys("/pay")[-1])
+        await redrive(node, found)
+    assert ((await node.end(started.id)).status, service.keys("/pay")) == ("completed", keys)
+
+
+async def test_a_person_ends_the_doubt_by_supplying_the_result(node, service):
+    failed = await node.run(chain(post("pay", "lose=504"), post("ship")))
+    await node.engine.operate(failed.id, Skip("pay"))
+    assert ((await node.end(failed.id)).status, (await node.engine.why(failed.id)).writes) == (
+        "completed",
+        [],
+    )
+    assert service.effects == ["/pay", "/ship"]
+
+
+async def test_an_edited_input_gets_a_new_key_and_the_first_write_stays_in_doubt(node, service):
+    payload = chain(post("quote"), post("pay", "lose=504", DEAD_LETTER))
+    await node.start(payload)
+    found = await letter(node)
+    await redrive(node, found, {"amount": 1.0})
+    assert (await node.end(found.execution_id)).status == "completed"
+    assert service.keys("/pay") == ["pay", "pay:r1"]
+    assert summary((await node.engine.why(found.execution_id)).writes) == [("pay", True, "")]
+
+
+async def test_a_write_stays_in_doubt_when_an_error_port_handles_its_failure(node):
+    payload = chain(post("pay", "lose=504"), post("undo"))
+    payload["edges"][0]["sourceHandle"] = "error"
+    await node.register("child", payload)
+    completed = await node.run(chain(call()))
+    assert summary((await node.engine.why(completed.id)).writes) == [("pay", True, "")]
+
+
+async def test_the_advice_names_the_keys_that_a_retry_then_sends(node, service):
+    await node.register("child", chain(post("charge"), post("pay", "lose=504"), post("ship")))
+    failed = await node.run(chain(call(), post("mail")))
+    writes = (await node.engine.why(failed.id)).writes
+    assert summary(writes) == [("pay", True, "pay"), ("mail", False, "mail:g1"), ("ship", False, "ship:g1")]
+    assert writes[0].execution_id == await child_of(node, failed.id)
+    await retry(node, failed.id)
+    assert [key for _, key in service.requests[2:]] == ["pay", "ship:g1", "mail:g1"]
+
+
+async def test_the_dead_letter_of_a_parent_shows_the_doubt_of_its_child(node):
+    await node.register("child", chain(post("pay", "lose=504")))
+    await node.start(chain(call(DEAD_LETTER)))
+    found = await letter(node)
+    assert (found.in_doubt, summary(found.writes)) == (True, [("pay", True, "pay")])
+
+
+# Cancel, terminate and signals
+
+
+async def test_cancel_waits_for_a_running_write_and_stores_its_result(node, service):
+    started = await node.start(case("cancel-during-write"))
+    await until(lambda: service.effects)
+    assert (await node.engine.cancel(started.id)).status == "cancelling"
+    assert node.workers.cancelled == []
+    service.may_respond.set()
+    cancelled = await node.end(started.id)
+    assert (cancelled.status, list(cancelled.node_results), len(service.effects)) == ("cancelled", ["pay"], 1)
+
+
+async def test_cancel_oldest_waits_for_a_running_write(node, service):
+    policy = {"concurrency": {"max": 1, "on_full": "cancel_oldest"}}
+    payload = chain(post("pay", "sleep"), post("book")) | {"policy": policy}
+    first = await node.start(payload)
+    await until(lambda: service.effects)
+    second = await node.start(payload)
+    assert (second.status, node.workers.cancelled) == ("queued", [])
+    service.may_respond.set()
+    assert list((await node.end(first.id)).node_results) == ["pay"]
+
+
+async def test_terminate_records_an_interrupted_write_as_in_doubt(node, service):
+    started = await node.start(case("cancel-during-write"))
+    await until(lambda: service.effects)
+    assert (await node.engine.operate(started.id, Terminate())).status == "terminated"
+    steps = (await node.engine.get(started.id, steps=True)).steps
+    assert [(step.status, step.in_doubt) for step in steps] == [("outcome_unknown", True), ("pending", False)]
+
+
+async def test_a_timeout_records_an_interrupted_write_as_in_doubt(node):
+    failed = await node.run(chain(post("pay", "sleep", {"timeout_s": 0.05})))
+    assert (failed.error.code, summary((await node.engine.why(failed.id)).writes)) == (
+        "timeout",
+        [("pay", True, "pay")],
+    )
+
+
+async def test_a_received_signal_survives_the_failure_of_another_step(node, service):
+    wait = {"id": "wait", "type": "wait_signal", "data": {"name": "paid"}}
+    started = await node.start({"nodes": [wait, post("other", "sleep&lose=400")]})
+    await until(lambda: service.effects and node.engine.state.executions[started.id].parked)
+    await node.engine.operate(started.id, Pause())
+    await node.engine.signal(started.id, "paid", codec.encode("yes"))
+    service.may_respond.set()
+    assert (await node.end(started.id)).status == "failed"
+    assert results(await retry(node, started.id))["wait"]["payload"] == "yes"
+
+
+# Concurrency limits
+
+
+@pytest.mark.parametrize("way", ["retry", "fork"])
+async def test_a_retried_or_forked_execution_waits_for_its_slot(node, service, way):
+    payload = case("retry-over-limit")
+    payload["nodes"][2] = post("d", "sleep")
+    failed = await node.run(payload, {"who": "A"})
+    await node.start(payload, {"who": "B"})
+    await until(lambda: "/d" in service.effects)
+    again = await node.engine.operate(failed.id, Retry() if way == "retry" else Fork("f" * 26, "a"))
+    assert again.status == "queued"
+    service.may_respond.set()
+    assert (await node.end(again.id)).status == "completed"
+    order = [each for each in service.effects if each.startswith(("/in", "/out"))]
+    assert order == ['/in{"who":"B"}', '/out{"who":"B"}', '/in{"who":"A"}', '/out{"who":"A"}']
+
+
+# Executions that failed at the feature level of release 0.22.0
+
+
+@pytest.fixture
+async def old_node(service):
+    async with level2(http=service, level=19) as running:
+        yield running
+
+
+async def test_an_old_execution_keeps_the_key_of_a_504(old_node, service):
+    failed = await old_node.run(chain(post("pay", "fail=402&then=504")))
+    await retry(old_node, failed.id)
+    await raise_level(old_node.engine, LEVEL)
+    assert summary((await old_node.engine.why(failed.id)).writes) == [("pay", True, "pay:g1")]
+    assert (await retry(old_node, failed.id)).status == "completed"
+    assert service.keys("/pay") == ["pay", "pay:g1", "pay:g1"]
+
+
+async def test_an_old_dead_letter_keeps_the_key_of_an_earlier_attempt(old_node, service):
+    await old_node.start(chain(post("pay", "lose=504&then=409", RETRY_TWICE | DEAD_LETTER)))
+    await letter(old_node)
+    await raise_level(old_node.engine, LEVEL)
+    found = await letter(old_node)
+    await redrive(old_node, found)
+    assert (found.in_doubt, (await old_node.end(found.execution_id)).status) == (True, "completed")
+    assert service.keys("/pay") == ["pay"] * 3
+
+
+async def test_an_old_parent_continues_its_child(old_node, service):
+    await old_node.register("child", chain(post("charge"), post("ship", "lose=504")))
+    failed = await old_node.run(chain(call()))
+    await raise_level(old_node.engine, LEVEL)
+    assert (await retry(old_node, failed.id)).status == "completed"
+    assert service.effects == ["/charge", "/ship"]
+
+
+@pytest.mark.parametrize("policy", [None, DEAD_LETTER])
+async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, service, policy):
+    started = await old_node.start(paged("fail=402", policy))
+    found = await letter(old_node) if policy else await old_node.end(started.id)
+    await raise_level(old_node.engine, LEVEL)
+    with pytest.raises(Conflict):
+        await (redrive(old_node, found) if policy else retry(old_node, started.id))
+    assert len(service.requests) == 3
