@@ -7,6 +7,7 @@ python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that 
 python -m tests.sim.coordinator --prices --seeds 1000     # with steps that reserve, and a price list
 python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers, letters, breakpoints
 python -m tests.sim.coordinator --regions --seeds 1000    # over three regions, which are lost, cut off and drained
+python -m tests.sim.coordinator --payments --seeds 10000  # one node with real workflows, retries and an operator
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
+from tests.sim.coordinator import payment_world
 from tests.sim.coordinator.asking_world import AskingWorld
 from tests.sim.coordinator.cluster_mutants import MUTANTS
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
@@ -39,6 +41,7 @@ def main() -> int:
     parser.add_argument("--prices", action="store_true")
     parser.add_argument("--crowds", action="store_true")
     parser.add_argument("--regions", action="store_true")
+    parser.add_argument("--payments", action="store_true")
     mutants = {mutant.name: mutant for mutant in MUTANTS}
     parser.add_argument(
         "--mutant", choices=mutants, metavar="NAME", help="break a rule of cluster_mutants.py"
@@ -66,6 +69,9 @@ def play(options: argparse.Namespace, kind: type[ClusterWorld]) -> int:
         memory = Path("/dev/shm")
         with tempfile.TemporaryDirectory(dir=memory if memory.exists() else None) as directory:
             try:
+                if options.payments:
+                    totals += payment_world.simulate(seed, checks_recordings=seed % 10 == 0).totals()
+                    continue
                 world = simulate(seed, Path(directory), faults_s=options.faults_s, kind=kind)
             except Exception as error:
                 bad.append(seed)

@@ -12,12 +12,14 @@ import logging
 import random
 import sqlite3
 from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.definitions import Compile
 from node.coordinator.engine import TERMINAL, StartRequest
 from node.coordinator.settings import Settings
 from node.coordinator.state.invariants import check_invariants
@@ -154,7 +156,7 @@ class World:
         epoch = self.epoch
         engine = Coordinator(
             self.directory,
-            compile_payload=Plans(*self.plans.items()),
+            compile_payload=self.compiler(),
             schema=schema(),
             settings=self.settings,
             clock=self.clock,
@@ -163,15 +165,16 @@ class World:
         )
         for store, name in ((engine.stores._history, "write"), (engine.stores._live, "write")):
             setattr(store, name, self.guarded(epoch, getattr(store, name)))
+        background = self.prepare(engine)
         log = SimLog(self, epoch, engine)
         log.open()
         check_invariants(engine.replica.state)
         await engine.wait_leading()
-        workers = [SimWorker(self, epoch, engine, f"w{number}") for number in range(2)]
+        workers = [self.new_worker(epoch, engine, f"w{number}") for number in range(2)]
         for worker in workers:
             engine.leader.attach(worker.id, worker, capacity=3)
         self.engine = engine
-        serving = asyncio.create_task(engine.serve())
+        serving = asyncio.create_task(background())
         crashed = asyncio.create_task(self.crash_wanted.wait())
         try:
             await asyncio.wait({clients, crashed}, return_when=asyncio.FIRST_COMPLETED)
@@ -187,6 +190,16 @@ class World:
             log.die()
             await engine.close()
             await asyncio.sleep(self.rng.random())  # down time
+
+    def compiler(self) -> Compile:
+        return Plans(*self.plans.items())
+
+    def new_worker(self, epoch: int, engine: Coordinator, id: str) -> SimWorker:
+        return SimWorker(self, epoch, engine, id)
+
+    def prepare(self, engine: Coordinator) -> Callable[[], Coroutine[Any, Any, None]]:
+        """Set up a new coordinator before it reads the log, and return its background work."""
+        return engine.serve
 
     async def run_blocking(self, work: Any) -> Any:
         await asyncio.sleep(self.rng.random() * 0.01)
@@ -404,6 +417,9 @@ class SimWorker:
         for frame in tasks:
             asyncio.get_running_loop().call_later(self.world.rng.random() * 0.1, self._run, frame)
 
+    def give_back(self, key: Any) -> None:
+        """Do nothing, because every task starts as soon as it arrives."""
+
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
@@ -451,17 +467,18 @@ class SimWorker:
         def lease_ends() -> None:
             if self.world.epoch == self.epoch:
                 self.engine.leader.detach(self.id, "lease ended")
-                fresh = SimWorker(self.world, self.epoch, self.engine, self.id + "'")
+                fresh = self.world.new_worker(self.epoch, self.engine, self.id + "'")
                 self.engine.leader.attach(fresh.id, fresh, capacity=3)
 
         asyncio.get_running_loop().call_later(2.0, lease_ends)
 
 
-async def check(world: World) -> None:
-    """After everything: each acknowledged execution ended exactly once, with the right results."""
+@contextlib.asynccontextmanager
+async def restarted(world: World) -> AsyncIterator[Coordinator]:
+    """A coordinator on the world's final data, without workers."""
     engine = Coordinator(
         world.directory,
-        compile_payload=Plans(*world.plans.items()),
+        compile_payload=world.compiler(),
         schema=schema(),
         settings=world.settings,
         clock=world.clock,
@@ -472,6 +489,16 @@ async def check(world: World) -> None:
     log.open()
     await engine.wait_leading()
     try:
+        yield engine
+    finally:
+        world.epoch += 1
+        log.die()
+        await engine.close()
+
+
+async def check(world: World) -> None:
+    """After everything: each acknowledged execution ended exactly once, with the right results."""
+    async with restarted(world) as engine:
         assert engine.count_without_next_step() == 0
         assert world.rescued == 0, "an attempt was adrift"
         ends: Counter[str] = Counter()
@@ -505,16 +532,19 @@ async def check(world: World) -> None:
         assert max(world.attempts.values(), default=0) <= 1, "an attempt of a write was run twice"
         for (key, allowed), runs in world.ledger.items():
             assert runs <= allowed, f"write {key} ran {runs} times, its policy allows {allowed}"
-    finally:
-        world.epoch += 1
-        log.die()
-        await engine.close()
 
 
 async def simulate(seed: int, directory: Path, *, crashes_max: int) -> World:
     """One run, checked. The seed replays it."""
-    logging.getLogger("node.coordinator").setLevel(logging.CRITICAL)
     world = World(seed, directory)
+    await play(world, crashes_max=crashes_max)
+    await check(world)
+    return world
+
+
+async def play(world: World, *, crashes_max: int, limit_s: float = 300) -> None:
+    """Run a world until its clients are served. An exception in a callback fails the run."""
+    logging.getLogger("node.coordinator").setLevel(logging.CRITICAL)
     broken: list[dict[str, Any]] = []
     main = asyncio.current_task()
 
@@ -525,12 +555,10 @@ async def simulate(seed: int, directory: Path, *, crashes_max: int) -> World:
 
     asyncio.get_running_loop().set_exception_handler(fail)
     try:
-        async with asyncio.timeout(300):  # virtual
+        async with asyncio.timeout(limit_s):  # virtual
             await world.live(crashes_max=crashes_max)
     except asyncio.CancelledError:
         if not broken:
             raise
     for context in broken:
-        raise AssertionError(f"seed {seed}: {context['message']}") from context.get("exception")
-    await check(world)
-    return world
+        raise AssertionError(f"seed {world.seed}: {context['message']}") from context.get("exception")

@@ -1,0 +1,358 @@
+"""A simulation of payments under retries, operator actions and crashes.
+
+The real coordinator and the real workflow language call a service that honours idempotency keys, and that sometimes
+applies a write but responds with 504 or not at all. These invariants are checked:
+
+- No logical write takes effect twice. A logical write is a step in one loop iteration below one root execution.
+- A write that is recorded as done is not sent again.
+- Every write that took effect is recorded as done, or `why` of the root execution shows it as in doubt.
+- A cancellation does not interrupt a running write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import logging
+import random
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+from node.coordinator.compiler import language_compiler
+from node.coordinator.engine import TERMINAL, StartRequest
+from node.coordinator.operations import Pause, Resume, Retry, Skip, Terminate
+from node.coordinator.state.deadletters import letter_id
+from node.coordinator.state.journal import Kind, steps_of
+from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.state import scopes_of
+from node.features.dead_letters.questions import ChangeLetter
+from node.features.migrations.background import Migrator
+from node.features.migrations.questions import StartMigration, Wanted
+from node.worker.messages import Lost, TaskOutcome
+from node.worker.outside_errors import error_result
+from tests.sim.coordinator import virtual
+from tests.sim.coordinator.payment_workflows import ROOT, Workflows
+from tests.sim.coordinator.recording_checks import Recordings
+from tests.sim.coordinator.world import SimWorker, World, encode, play, restarted
+from tests.unit.coordinator.plans import stopped
+from tests.unit.coordinator.rig import raise_level
+from workflow.execute import run_segment
+from workflow.messages import StepError
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.steps.base import HttpFailed, HttpResponse, Services, Settings
+from workflow.steps.registry import LEVEL1
+
+NULL = b"\xc0"
+HTTP_SETTINGS = Settings(allow_http=True, allow_localhost=True)
+
+
+class PaymentService:
+    """Applies each idempotency key once."""
+
+    def __init__(self, rng, require):
+        self._rng, self._require = rng, require
+        self.trouble = rng.choice([0.15, 0.3, 0.5])
+        self.effects = {}  # logical write -> (key, execution ID, step, loop path)
+
+    async def handle(self, write, key, sender):
+        is_troubled = self._rng.random() < self.trouble
+        if is_troubled and self._rng.random() < 0.5:
+            # A refusal says nothing about an earlier request with the same key.
+            return HttpResponse(self._rng.choice([401, 402, 409, 429, 429, 502, 503]), {}, b"")
+        first_key = self.effects.setdefault(write, (key, *sender))[0]
+        self._require(first_key == key, f"{write} took effect under {first_key} and under {key}")
+        await asyncio.sleep(self._rng.random() ** 3)
+        if is_troubled and self._rng.random() < 0.3:
+            raise HttpFailed("no response")
+        return HttpResponse(self._rng.choice([500, 502, 504, 504]) if is_troubled else 200, {}, b"")
+
+
+class PaymentWorker(SimWorker):
+    """Runs tasks with the real language. A crash or a lost worker ends them in the middle."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.tasks = {}
+        self.started = set()
+        self.returned = set()
+
+    def submit(self, tasks):
+        if self.world.point(self.epoch):
+            for frame in tasks:
+                task = frame.task
+                key = (task.execution_id, task.segment, task.path, task.attempt)
+                self.tasks[key] = self.world.in_background(self._execute(key, task))
+
+    def give_back(self, key):
+        self.returned.add(key)
+
+    def cancel(self, *key, gently=False):
+        x = self.engine.state.executions.get(key[0])
+        if key in self.started and key not in self.cancelled and self.world.epoch == self.epoch:
+            if (
+                x is not None
+                and x.ending == "cancelled"
+                and all(scope.failed is None for scope in scopes_of(x))
+            ):
+                is_write = self.engine.state.definitions[x.plan].program.writes[key[1]]
+                self.world.require(not is_write, f"a cancellation interrupted the write {key}")
+            self.tasks[key].cancel()
+        self.cancelled.add(key)
+
+    async def _execute(self, key, task):
+        world = self.world
+        await asyncio.sleep(world.rng.random() * 0.05)
+        if self.gone or world.epoch != self.epoch:
+            return
+        if key in self.cancelled or key in self.returned:
+            outcome = TaskOutcome(*key, lost=Lost("not_taken", "returned", started=False, at_fault=False))
+        else:
+            outcome = TaskOutcome(*key, result=encode(await self._result(key, task)))
+            if world.rng.random() < 0.01:
+                outcome = TaskOutcome(
+                    *key, lost=Lost("runner_died", "signal 9", started=True, at_fault=False)
+                )
+        if not self.gone and world.point(self.epoch) and world.rng.random() < 0.003:
+            self._leave()
+        self._report(outcome)
+
+    async def _result(self, key, task):
+        plan = self.world.plan(self.engine, task.plan_hash)
+        services = Services(HTTP_SETTINGS, http=functools.partial(self.world.send, self.engine, task))
+        self.started.add(key)
+        try:
+            async with asyncio.timeout(task.deadline_s):
+                return await run_segment(plan, task, services)
+        except TimeoutError:
+            return error_result(StepError("timeout", "the step took too long", None))
+        except asyncio.CancelledError:
+            return stopped()
+        finally:
+            self.started.discard(key)
+
+
+class PaymentWorld(World):
+    """Two orders, and an operator who acts at random until their executions and all children have ended."""
+
+    def __init__(self, seed, directory, *, checks_recordings=False):
+        super().__init__(seed, directory)
+        self.workflows = Workflows(self.rng)
+        self.service = PaymentService(self.rng, self.require)
+        self.recordings = Recordings() if checks_recordings else None
+        self.places = {}  # execution ID -> the root execution, then the step and loop path of each ancestor
+        self.violations = []
+        self.actions = Counter()
+        self._compile = functools.cache(language_compiler(LEVEL1))
+        self._plans = {}
+        self._background = set()
+
+    def totals(self):
+        counts = Counter(executions=len(self.places), effects=len(self.service.effects), crashes=self.crashes)
+        return counts + self.actions
+
+    def require(self, condition, message):
+        """Record a violation. An exception would be caught as an error of the step."""
+        if not condition:
+            self.violations.append(message)
+
+    def in_background(self, work):
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(self._finished)
+        return task
+
+    def _finished(self, task):
+        self._background.discard(task)
+        if not task.cancelled():
+            task.result()
+
+    def compiler(self):
+        return lambda raw, packages=None: self._compile(raw)
+
+    def new_worker(self, epoch, engine, id):
+        return PaymentWorker(self, epoch, engine, id)
+
+    def prepare(self, engine):
+        on_applied, migrator = engine.replica.on_applied, Migrator(engine)
+
+        def observe(batch, fx):
+            for x in fx.touched:
+                if x.id not in self.places:
+                    self.places[x.id] = self._place(engine, x)
+            if self.recordings is not None:
+                self.recordings.applied(fx)
+            on_applied(batch, fx)
+
+        async def serve():
+            async with asyncio.TaskGroup() as group:
+                group.create_task(engine.serve())
+                group.create_task(migrator.run())
+
+        engine.replica.on_applied = observe
+        return serve
+
+    def _place(self, engine, x):
+        if x.parent is None:
+            return (x.id,)
+        # Each child workflow is called by one step only, so its ID stands for that step.
+        return (*self.places[x.parent.id], x.workflow_id, x.parent.path)
+
+    def plan(self, engine, plan_hash):
+        if plan_hash not in self._plans:
+            self._plans[plan_hash] = compile_plan(load(engine.state.definitions[plan_hash].payload))
+        return self._plans[plan_hash]
+
+    async def send(self, engine, task, request):
+        id, definition = task.execution_id, engine.state.definitions[task.plan_hash]
+        step = definition.program.last_steps[task.segment]
+        write = (*self.places[id], step, task.path)
+        x = engine.state.executions.get(id)
+        for entry in x.journal if x is not None else ():
+            if entry.kind == Kind.DONE and entry.path == task.path:
+                done = [name for _, name in steps_of(entry, engine.state.definitions[x.plan].plan)]
+                self.require(step not in done, f"{write} was sent again after it had succeeded")
+        return await self.service.handle(write, request.headers["idempotency-key"], (id, step, task.path))
+
+    # The operator
+
+    async def clients(self):
+        await self._until_done(lambda engine: raise_level(engine, LEVEL))
+        for workflow_id, payload in self.workflows.payloads.items():
+            await self._until_done(functools.partial(_register, workflow_id, payload))
+        for number in range(2):
+            request = StartRequest(
+                execution_id=f"{number:026x}", workflow_id=ROOT, idempotency_key=str(number)
+            )
+            await self._until_done(functools.partial(_start, request))
+        for _ in range(self.rng.randint(10, 40)):
+            await asyncio.sleep(self.rng.random())
+            await self.ask(self._act)
+        self.service.trouble = 0.0
+        while not self.violations and await self.ask(self._wind_up) is not True:
+            await asyncio.sleep(2)
+
+    async def _until_done(self, call):
+        async def done(engine):
+            await call(engine)
+            return True
+
+        while not await self.ask(done):
+            await asyncio.sleep(0.05)
+
+    async def _act(self, engine):
+        rng = self.rng
+        roots = [id for id, place in self.places.items() if len(place) == 1]
+        id = rng.choice(roots if rng.random() < 0.6 else list(self.places))
+        view = await engine.get(id, steps=True)
+        letters = list(engine.state.deadletters.letters.values())
+        if letters and rng.random() < 0.6:
+            letter = rng.choice(letters)
+            has_effect = (*self.places[letter.execution_id], letter.step, letter.path) in self.service.effects
+            action = rng.choice(["redrive"] * 4 + ["purge", "resolve" if has_effect else "redrive"])
+            value = NULL if action == "resolve" else None
+            await ChangeLetter(action, letter_id(letter.number), letter.execution_id, value).answer(
+                engine, False
+            )
+        elif view.status == "failed":
+            has_effect = (*self.places[id], view.error.node, ()) in self.service.effects
+            action = "skip" if has_effect and rng.random() < 0.2 else "retry"
+            await engine.operate(id, Skip(view.error.node) if action == "skip" else Retry())
+        elif view.status in TERMINAL:
+            return
+        elif view.status == "paused" and rng.random() < 0.7:
+            action = "resume"
+            await engine.operate(id, Resume())
+        else:
+            stops = ["cancel"] * 2 + ["terminate"] * (rng.random() < 0.5)
+            action = rng.choice(["pause"] * 2 + ["migrate"] * 3 + ["nothing"] * 8 + stops)
+            await self._act_on_running(engine, view, action)
+        self.actions[action] += 1
+
+    async def _act_on_running(self, engine, view, action):
+        if action == "cancel":
+            await engine.cancel(view.id)
+        elif action in ("pause", "terminate"):
+            await engine.operate(view.id, Pause() if action == "pause" else Terminate())
+        elif action == "migrate":
+            await _register(view.workflow_id, self.workflows.next_version(view.workflow_id), engine)
+            wanted = Wanted(view.workflow_id, None, resend_unknown=self.rng.random() < 0.7, wait_s=3.0)
+            await StartMigration(f"{self.rng.getrandbits(64):016x}", wanted).answer(engine, False)
+
+    async def _wind_up(self, engine):
+        """Let everything end. A step that keeps failing, for example by its timeout, is given up."""
+        for x in list(engine.state.executions.values()):
+            if x.paused is not None and not x.ending and not engine.state.deadletters.has_any(x.id):
+                await engine.operate(x.id, Resume())
+        for letter in list(engine.state.deadletters.letters.values()):
+            action = self.rng.choice(["redrive", "purge"])
+            await ChangeLetter(action, letter_id(letter.number), letter.execution_id).answer(engine, False)
+        return not engine.state.executions
+
+    async def check(self):
+        assert not self.violations, self.violations[0]
+        assert self.rescued == 0, "an attempt was adrift"
+        async with restarted(self) as engine:
+            done, in_doubt = set(), set()
+            for id, place in self.places.items():
+                for step in (await engine.get(id, steps=True)).steps:
+                    if step.status in ("completed", "skipped") and not step.in_doubt:
+                        done.add((id, step.id, step.path))
+                if len(place) == 1:
+                    writes = (await engine.why(id)).writes
+                    in_doubt |= {(each.execution_id, each.step, each.path, each.key) for each in writes}
+            for write, (key, *sender) in self.service.effects.items():
+                is_known = tuple(sender) in done or (*sender, key) in in_doubt
+                assert is_known, f"{write} took effect, but is neither done nor shown as in doubt"
+            if self.recordings is not None:
+                await engine.flush()
+                await self.recordings.check("the node", engine.stores)
+
+
+async def _register(workflow_id, payload, engine):
+    await engine.register_workflow(workflow_id=workflow_id, payload=json.dumps(payload).encode())
+
+
+async def _start(request, engine):
+    (answer,) = await engine.start([request])
+    if isinstance(answer, Exception):
+        raise answer
+
+
+class _Errors(logging.Handler):
+    """Background work logs an unexpected exception and continues, which must not hide it."""
+
+    def __init__(self, world):
+        super().__init__(logging.ERROR)
+        self._world = world
+
+    def emit(self, record):
+        self._world.violations.append(self.format(record))
+
+
+def simulate(seed, *, checks_recordings=False):
+    """Run and check one seed, and return its world."""
+
+    async def main(world):
+        try:
+            await play(world, crashes_max=random.Random(seed).randint(0, 3), limit_s=600)
+        finally:
+            for task in list(world._background):
+                task.cancel()
+        await world.check()
+
+    with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
+        world = PaymentWorld(seed, Path(directory), checks_recordings=checks_recordings)
+        errors = _Errors(world)
+        logging.getLogger("node.features").addHandler(errors)
+        try:
+            if world.recordings is None:
+                virtual.run(main(world))
+            else:
+                with world.recordings.watching():
+                    virtual.run(main(world))
+        finally:
+            logging.getLogger("node.features").removeHandler(errors)
+    return world

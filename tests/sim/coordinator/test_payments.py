@@ -1,0 +1,44 @@
+"""No write takes effect twice, and none is forgotten, under retries, operator actions and crashes (payment_world.py).
+
+`python -m tests.sim.coordinator --payments --seeds 10000` runs many more seeds.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.sim.coordinator.payment_mutants import MUTANTS
+from tests.sim.coordinator.payment_world import simulate
+
+SEEDS_PER_TEST = 20
+SEEDS_THAT_FAILED = [122]  # 122: a child waited for the slot of its own parent
+VERDICTS = ("took effect under", "was sent again", "neither done nor shown", "interrupted the write")
+
+
+@pytest.mark.parametrize("block", range(15))
+def test_no_write_is_repeated_or_forgotten(block):
+    actions = Counter()
+    for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
+        print(f"seed {seed}")
+        actions += simulate(seed, checks_recordings=seed % 2 == 0).actions
+    assert actions["retry"]
+    assert actions["redrive"]
+
+
+@pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
+def test_a_seed_that_once_failed_passes(seed):
+    simulate(seed, checks_recordings=True)
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_simulation_finds_a_missing_rule(name):
+    with MUTANTS[name](), pytest.raises(AssertionError, match="|".join(VERDICTS)):
+        simulate_until_failure()
+
+
+def simulate_until_failure():
+    for seed in range(1000):
+        print(f"seed {seed}")
+        simulate(seed)
