@@ -18,7 +18,8 @@ class WorkflowError(Exception):
 class StepFailed(WorkflowError):
     """A step failed. `text` is the message without the `error executing node <id>: ` prefix.
 
-    `retry_after_s`: whoever refused has said how long another attempt should wait."""
+    `retry_after_s`: whoever refused has said how long another attempt should wait.
+    `in_doubt` says whether a write may have taken effect. If it is None, the error code decides."""
 
     def __init__(
         self,
@@ -28,6 +29,7 @@ class StepFailed(WorkflowError):
         retryable: bool = True,
         type: str = "",
         retry_after_s: int = 0,
+        in_doubt: bool | None = None,
     ) -> None:
         super().__init__(text)
         self.text = text
@@ -35,6 +37,7 @@ class StepFailed(WorkflowError):
         self.retryable = retryable
         self.type = type
         self.retry_after_s = retry_after_s
+        self.in_doubt = in_doubt
 
 
 class EngineCrash(StepFailed):

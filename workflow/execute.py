@@ -149,7 +149,7 @@ def _step_error(step: StepPlan, error: StepFailed, state: RunState) -> StepError
     """The original's text at level 1; at level 2 the step is named beside it, and the item of a loop."""
     message = f"error executing node {step.id}: {error.text}" if step.inputs_of is inputs_of else error.text
     item = beginning_of(state.loop["item"]) if state.loop is not None else ""
-    return StepError(error.code, message, step.id, error.retryable, error.type, item)
+    return StepError(error.code, message, step.id, error.retryable, error.type, item, in_doubt=error.in_doubt)
 
 
 # --- a whole workflow in this process -------------------------------------------------------------------------

@@ -90,7 +90,12 @@ def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
     """As its step has raised it."""
     text = error.message.removeprefix(f"error executing node {error.node}: ")
     return StepFailed(
-        text, code=error.code, retryable=error.retryable, type=error.type, retry_after_s=retry_after_s
+        text,
+        code=error.code,
+        retryable=error.retryable,
+        type=error.type,
+        retry_after_s=retry_after_s,
+        in_doubt=error.in_doubt,
     )
 
 

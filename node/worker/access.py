@@ -236,4 +236,6 @@ def _redacted_spawn(spawn: Spawn, redactor: Redactor) -> Spawn:
 def _redacted_error(error: StepError, redactor: Redactor) -> StepError:
     texts = (redactor.text(str(text)) for text in (error.code, error.message, error.type, error.item))
     code, message, kind, item = texts
-    return replace(error, code=code, message=message, type=kind, item=item)
+    # The coordinator cannot classify a redacted code, which may have been `outcome_unknown`.
+    in_doubt = True if error.in_doubt is None and code != str(error.code) else error.in_doubt
+    return replace(error, code=code, message=message, type=kind, item=item, in_doubt=in_doubt)

@@ -11,6 +11,10 @@ from node.worker.messages import Asked, FromAsk, FromRunner, ToAnswer, ToStop
 from thaiyyal.step_types import StepFailed
 
 
+class RequestFailed(StepFailed):
+    """The node did not provide a secret, token or certificate that a running step requested."""
+
+
 class Stopped(Exception):
     """The task was asked to end while it waited for a secret."""
 
@@ -59,6 +63,6 @@ class Asks:
         if answer is None:
             return
         if message.code:
-            answer.set_exception(StepFailed(message.value, code=message.code, retryable=message.retryable))
+            answer.set_exception(RequestFailed(message.value, code=message.code, retryable=message.retryable))
         else:
             answer.set_result(message.value)

@@ -91,6 +91,7 @@ class _Admitted:
 
 
 _admitted: Final[ContextVar[_Admitted | None]] = ContextVar("admitted", default=None)
+_current_exchange: Final[ContextVar[_Exchange]] = ContextVar("current_exchange")
 
 
 class _Rules(NamedTuple):
@@ -136,15 +137,25 @@ class AiohttpClient:
     async def __call__(self, request: HttpRequest, admit: Admit | None = None) -> HttpResponse:
         """Make the request, follow its redirects, read its body. Raises HttpFailed when there is no answer."""
         exchange = _Exchange(request)
+        token = _current_exchange.set(exchange)
         try:
             async with asyncio.timeout(request.timeout_s):
                 return await self._exchange(exchange, admit)
+        except HttpFailed as error:
+            error.in_doubt = exchange.has_connected
+            raise
         except TimeoutError:
-            raise HttpFailed(exchange.timeout_text()) from None
+            raise HttpFailed(exchange.timeout_text(), in_doubt=exchange.has_connected) from None
         except UrlRefused as error:
-            raise HttpFailed(exchange.refusal_text(error), retryable=False) from None
+            raise HttpFailed(
+                exchange.refusal_text(error), retryable=False, in_doubt=exchange.has_connected
+            ) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise HttpFailed(exchange.failure_text(_reason(error))) from error
+            raise HttpFailed(
+                exchange.failure_text(_reason(error)), in_doubt=exchange.has_connected
+            ) from error
+        finally:
+            _current_exchange.reset(token)
 
     async def close(self) -> None:
         """Ends all connections. Requests under way fail; later ones are refused."""
@@ -235,6 +246,9 @@ class _Exchange:
         self._shown_url = request.url  # for error texts: a redirect's as the server wrote it
         self._place: tuple[str, str | None, int | None] | None = None  # scheme, host, port
         self.redirects = 0
+        self.has_connected = (
+            False  # Nothing is sent before a connection is ready, including its TLS handshake.
+        )
         self._has_head = False
 
     def checked_url(self) -> URL:
@@ -367,11 +381,13 @@ class _Connector(aiohttp.TCPConnector):
             connection = await super().connect(*arguments, **named)
             admitted, transport = _admitted.get(), connection.transport
             if admitted is None or admitted.was_dialed:
-                return connection
+                break
             peer = transport.get_extra_info("peername") if transport is not None else None
             if peer and peer[0] in admitted.addresses:
-                return connection
+                break
             connection.close()
+        _current_exchange.get().has_connected = True
+        return connection
 
 
 class _CheckedResolver(AbstractResolver):

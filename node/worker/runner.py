@@ -77,7 +77,7 @@ from node.worker.messages import (
 )
 from node.worker.outside_errors import error_result, outside_error, stop_error, worded
 from node.worker.page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
-from node.worker.segments import DefinitionInvalid, LoadedPlan, Segments
+from node.worker.segments import DefinitionInvalid, LoadedPlan, ResultLost, Segments
 from node.worker.usage import bytes_given, full_size, peak_memory_bytes
 from node.worker.user_steps import StepTypesInvalid, ask_secret, current_attempt, load_step_types
 from node.worker.watching import WatchedLoop, watch_steps
@@ -419,6 +419,10 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
     """The result of a task whose segment raised instead of reporting an error itself."""
     if attempt.stop is not None:
         return error_result(stop_error(attempt.kind, attempt.stop))
+    if isinstance(error, ResultLost):
+        cause = failed_result(attempt, error.cause).error
+        assert cause is not None
+        return error_result(msgspec.structs.replace(cause, in_doubt=True))
     code, message = "internal", f"the runner failed: {type(error).__name__}: {error}"
     if isinstance(error, Erased):
         erased = outside_error(attempt.kind, "erased", str(error))
@@ -435,7 +439,9 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
 def _carriable(error: StepError) -> StepError:
     """The error as the node can read it: steps raise what they like, texts that are no Unicode or no texts too."""
     code, message, kind = (printable(str(text)) for text in (error.code, error.message, error.type))
-    return StepError(code, message, error.node, bool(error.retryable), kind, printable(error.item))
+    return StepError(
+        code, message, error.node, bool(error.retryable), kind, printable(error.item), in_doubt=error.in_doubt
+    )
 
 
 def end_with_children(status: int) -> NoReturn:

@@ -34,6 +34,14 @@ NAMES_MAX: Final = 20
 """Steps of a segment that are named in traces: one may have thousands that only compute."""
 
 
+class ResultLost(Exception):
+    """The steps of a task have run, but their result could not be redacted, encrypted or stored."""
+
+    def __init__(self, cause: Exception) -> None:
+        super().__init__(cause)
+        self.cause = cause
+
+
 class DefinitionInvalid(Exception):
     """A definition cannot be run here; the text says why."""
 
@@ -162,9 +170,12 @@ class Segments:
 
     def _left(self, result: SegmentResult, loaded: LoadedPlan, task: Task, access: Access) -> SegmentResult:
         """The result as it leaves this process."""
-        if access is not NO_ACCESS:
-            result = access.closed(result, loaded.plan.segments[task.segment].policy)
-        return result if self._payloads is None else self._payloads.cut(result, access.tenant)
+        try:
+            if access is not NO_ACCESS:
+                result = access.closed(result, loaded.plan.segments[task.segment].policy)
+            return result if self._payloads is None else self._payloads.cut(result, access.tenant)
+        except Exception as error:
+            raise ResultLost(error) from error
 
 
 def _client_of(step: Step) -> str:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from node.errors import NotFound
 from node.telemetry.trace_ids import below, step_span, traceparent, tracestate
+from node.worker.asks import RequestFailed
 from node.worker.leftovers import end_if_forked
 from node.worker.messages import Asked, Stream
 from thaiyyal.contract.describing import describe_step
@@ -250,7 +251,11 @@ def _async_run(declared: UserStepType) -> Any:
 def _failed(error: BaseException) -> StepFailed:
     """The language's error for what a function raised; the traceback goes to the attempt's log."""
     if isinstance(error, UserStepFailed):
-        return StepFailed(error.message, code=error.code, retryable=error.retryable, type="StepFailed")
+        # An error that `ctx` raised is not the step's own report, and the step may have written before it.
+        in_doubt = True if isinstance(error, RequestFailed) else None
+        return StepFailed(
+            error.message, code=error.code, retryable=error.retryable, type="StepFailed", in_doubt=in_doubt
+        )
     if isinstance(error, StepFailed):
         return error
     kind = type(error).__name__
@@ -263,7 +268,7 @@ def _failed(error: BaseException) -> StepFailed:
     text = "".join(lines).rstrip().split("\n")[-TRACEBACK_LINES_MAX:]
     current_attempt.get().report_log("stderr", "\n".join(text), {})
     message = str(error)
-    return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind)
+    return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind, in_doubt=True)
 
 
 _OUR_FILES: Final = (__file__, UserStepType.call.__code__.co_filename)

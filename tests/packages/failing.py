@@ -8,9 +8,12 @@ from typing import Any
 
 import pytest
 
+from node.coordinator.run.write_errors import may_have_taken_effect
+from node.worker.hosts.package_errors import hides_possible_write
 from tests.transcripts import Transcribed
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal.testing import opened
+from workflow.messages import StepError
 
 
 @contextmanager
@@ -20,6 +23,12 @@ def failing(
     with pytest.raises(StepFailed, match=match, check=check) as caught:
         yield caught
     assert caught.value.code == code, caught.value.message
+
+
+def is_in_doubt(step_type: str, error: StepFailed) -> bool:
+    """Return whether a node considers the write to be in doubt after this error."""
+    in_doubt = hides_possible_write(step_type, error.code, error.message) or None
+    return may_have_taken_effect(StepError(error.code, error.message, "it", in_doubt=in_doubt), "it")
 
 
 async def refusal_of(connection: Connection, **how: Any) -> ConnectionFailed:

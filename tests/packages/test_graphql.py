@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.packages.failing import failing, refusal_of
+from tests.packages.failing import failing, is_in_doubt, refusal_of
 from tests.packages.servers.graphql import POSTGRAPHILE, postgraphile
 from tests.packages.servers.scripted import scripted
 from tests.postgres import POSTGRES
@@ -102,8 +102,13 @@ async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
         with failing("rate_limited"):
             await run_step(query, query="{ a }", connection=api)
         server.body = {"data": None, "errors": [{"path": ["b"], "extensions": {"code": "UNAUTHENTICATED"}}]}
-        with failing("refused", check=transcribed()):
+        with failing("refused", check=transcribed()) as caught:
             await run_step(mutate, mutation="mutation { a b }", connection=api)
+        assert is_in_doubt("graphql.mutate", caught.value)
+        server.status = 409
+        with failing("refused") as caught:
+            await run_step(mutate, mutation="mutation { a b }", connection=api)
+        assert not is_in_doubt("graphql.mutate", caught.value)
         server.status = None
         with failing("unavailable"):
             await run_step(query, query="{ a }", connection=api)

@@ -8,6 +8,7 @@ import uuid
 import pytest
 from pamqp import commands
 
+from tests.packages.failing import is_in_doubt
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.rabbitmq import MISSING, RabbitServer
 from tests.transcripts import transcribed
@@ -93,6 +94,9 @@ async def test_a_refused_message_does_not_harm_those_beside_it(server, bus, queu
     assert [each["routed"] if isinstance(each, dict) else each.code for each in ends] == [
         end for _, end in cases
     ]
+    for (change, _), end in zip(cases, ends, strict=True):
+        if not isinstance(end, dict):
+            assert is_in_doubt("rabbitmq.publish", end) == (change == {"key": "full"})
 
 
 @pytest.mark.parametrize("queue", ["classic", "quorum"], indirect=True)

@@ -9,7 +9,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 import thaiyyal_s3
-from tests.packages.failing import failing, refusal_of
+from tests.packages.failing import failing, is_in_doubt, refusal_of
 from tests.packages.servers.scripted import scripted
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store, signed
 from tests.transcripts import transcribed
@@ -158,9 +158,18 @@ async def test_other_answers_are_no_success_and_are_not_followed():
             (None, {}, "outcome_unknown", transcribed()),
         ):
             server.status, server.headers = status, headers
-            with failing(code, check=said):
+            with failing(code, check=said) as caught:
                 await run_step(write, "a", key="a", connection=store)
+            assert is_in_doubt("s3.write", caught.value) == (status != 301)
     assert len(server.requests) == 5
+
+
+async def test_the_status_499_of_a_proxy_leaves_a_write_in_doubt():
+    async with scripted(499, "") as server, opened(S3(url=server.url, bucket="shop")) as store:
+        for attempt, code in ((1, "refused"), (2, "connection_failed")):
+            with failing(code) as caught:
+                await run_step(delete, key="a", connection=store, ctx=Context(attempt=attempt))
+            assert is_in_doubt("s3.delete", caught.value)
 
 
 async def test_a_repetition_that_is_turned_away_says_nothing_of_the_attempt_before():

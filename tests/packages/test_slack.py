@@ -6,7 +6,7 @@ import ssl
 import pytest
 from slack_sdk.models.blocks import Block, RichTextElementParts
 
-from tests.packages.failing import failing, refusal_of
+from tests.packages.failing import failing, is_in_doubt, refusal_of
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.scripted import scripted
 from tests.transcripts import transcribed
@@ -80,6 +80,7 @@ async def test_what_slack_would_cut_or_refuse_is_not_sent(hook, slack):
         (400, "refused"),
         (404, "connection_failed"),
         (429, "rate_limited"),
+        (499, "refused"),
         (500, "outcome_unknown"),
         (None, "outcome_unknown"),
     ],
@@ -89,6 +90,7 @@ async def test_a_failure_is_said_without_the_address_and_nothing_is_sent_again(h
     with failing(code) as caught:
         await run_step(post, text="a", connection=slack)
     assert TOKEN not in caught.value.message
+    assert is_in_doubt("slack.post", caught.value) == (status not in (400, 404, 429))
     assert len(hook.requests) == 1
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.packages.failing import failing
+from tests.packages.failing import failing, is_in_doubt
 from tests.packages.servers.scripted import scripted
 from thaiyyal.testing import opened, run_step
 from thaiyyal_teams import Teams, post, post_card
@@ -57,8 +57,9 @@ async def test_what_teams_would_drop_later_is_refused_at_once(hook, teams):
 )
 async def test_a_failure_within_a_success_is_a_failure(hook, teams, body, code):
     hook.status, hook.body = 200, body
-    with failing(code):
+    with failing(code) as caught:
         await run_step(post, text="a", connection=teams)
+    assert is_in_doubt("teams.post", caught.value) == (code != "rate_limited")
 
 
 async def test_the_test_does_not_run_the_flow(hook, teams):

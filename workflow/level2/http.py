@@ -28,6 +28,7 @@ from workflow.steps.base import (
     Step,
     StepFailed,
 )
+from workflow.steps.http_refusals import is_refusal
 from workflow.steps.retry_after import retry_after_s
 from workflow.steps.url_rules import UrlRefused, check_url, refusal_without_secrets, with_private
 from workflow.values import Value
@@ -69,7 +70,9 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
     try:
         response = await services.http(request)
     except HttpFailed as error:
-        raise StepFailed(error.text, code=error.code or "http_failed", retryable=error.retryable) from error
+        raise StepFailed(
+            error.text, code=error.code or "http_failed", retryable=error.retryable, in_doubt=error.in_doubt
+        ) from error
     if not _expected(data.get("expected_statuses"), response.status):
         again = response.status in RETRYABLE_STATUSES
         raise StepFailed(
@@ -78,6 +81,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
             code="http_status",
             retryable=again,
             retry_after_s=retry_after_s(response.headers, services.now) if again else 0,
+            in_doubt=not is_refusal(response),
         )
     try:
         body = body_value(response)

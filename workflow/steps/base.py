@@ -254,11 +254,14 @@ class HttpResponse:
 
 class HttpFailed(Exception):
     """No answer: network, name, address rule, redirect, time or size. `text` is the original's wording.
-    `code`: of the step's error, where it is not that of every failed request."""
+    `code`: of the step's error, where it is not that of every failed request.
 
-    def __init__(self, text: str, *, retryable: bool = True, code: str = "") -> None:
+    `in_doubt` is False only if the client knows that it sent no part of the request."""
+
+    def __init__(self, text: str, *, retryable: bool = True, code: str = "", in_doubt: bool = True) -> None:
         super().__init__(text)
         self.text = text
+        self.in_doubt = in_doubt
         self.code = code
         self.retryable = retryable
 

@@ -17,6 +17,7 @@ from workflow.steps.base import (
     StepFailed,
     StepType,
 )
+from workflow.steps.http_refusals import is_refusal
 from workflow.steps.json_text import JsonError, decode_numbers
 from workflow.steps.retry_after import retry_after_s
 from workflow.steps.url_rules import UrlRefused, check_url
@@ -60,7 +61,9 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
     try:
         response = await services.http(request)
     except HttpFailed as error:
-        raise StepFailed(error.text, code=error.code or "step_failed", retryable=error.retryable) from error
+        raise StepFailed(
+            error.text, code=error.code or "step_failed", retryable=error.retryable, in_doubt=error.in_doubt
+        ) from error
     return response_value(response, services.now)
 
 
@@ -72,6 +75,7 @@ def response_value(response: HttpResponse, now: Callable[[], datetime]) -> Value
             f"HTTP request returned error status: {response.status}",
             retryable=again,
             retry_after_s=retry_after_s(response.headers, now) if again else 0,
+            in_doubt=not is_refusal(response),
         )
     text = response.body.decode("utf-8", "replace")
     content_type = response.headers.get("content-type", "")
@@ -79,7 +83,7 @@ def response_value(response: HttpResponse, now: Callable[[], datetime]) -> Value
         try:
             return decode_numbers(text)
         except JsonError as error:
-            raise StepFailed(f"failed to parse JSON response: {error}") from None
+            raise StepFailed(f"failed to parse JSON response: {error}", in_doubt=True) from None
     if not content_type and text.lstrip(" \t\r\n")[:1] in ("{", "["):
         try:
             return decode_numbers(text)

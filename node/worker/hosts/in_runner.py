@@ -12,6 +12,7 @@ import msgspec
 
 from node.worker.attempts import Outbox, RunningAttempt
 from node.worker.frames import in_parts
+from node.worker.hosts.package_errors import hides_possible_write
 from node.worker.messages import FromCalls, Stream, ToCalls
 from node.worker.user_steps import Context, current_attempt, from_result, to_plain
 from thaiyyal.contract.plain import NotPlain, pack, unpack
@@ -31,6 +32,7 @@ class PackageCalls:
         self._outbox = outbox
         self._loop: asyncio.AbstractEventLoop | None = None
         self._calls: dict[int, tuple[asyncio.Future[tuple[int, bytes]], RunningAttempt, Context]] = {}
+        self._failed_requests: dict[int, set[str]] = {}  # The error codes that `ctx` raised, for each call.
         self._held: list[tuple[int, int, bytes]] = []
         self._asking: set[asyncio.Task[None]] = set()
 
@@ -48,10 +50,11 @@ class PackageCalls:
         self._send(ticket, wire.CALL, _packed([name, given, data, facts]))
         answer: asyncio.Future[tuple[int, bytes]] = loop.create_future()
         self._calls[ticket] = answer, attempt, context
+        failed_requests = self._failed_requests[ticket] = set()
         try:
             kind, body = await answer
         finally:
-            del self._calls[ticket]
+            del self._calls[ticket], self._failed_requests[ticket]
         if kind == wire.RESULT:
             return from_result(unpack(body), f"step type {name}")
         if kind == wire.LATE:
@@ -59,7 +62,16 @@ class PackageCalls:
                 "the task is lost", code="internal"
             )  # the node knows why, and says so in our place
         failure = msgspec.convert(unpack(body), wire.Failure)
-        raise StepFailed(failure.message, code=failure.code, retryable=failure.retryable, type=failure.type)
+        in_doubt = failure.code in failed_requests or hides_possible_write(
+            name, failure.code, failure.message
+        )
+        raise StepFailed(
+            failure.message,
+            code=failure.code,
+            retryable=failure.retryable,
+            type=failure.type,
+            in_doubt=in_doubt or None,
+        )
 
     def receive(self, message: ToCalls) -> None:
         """From the reader thread."""
@@ -126,6 +138,8 @@ class PackageCalls:
                 value = await (context.asecret if what == "secret" else context.atoken)(thing)
         except UserStepFailed as error:
             failure = wire.Failure(error.message, error.code, error.retryable)
+            if ticket in self._failed_requests:
+                self._failed_requests[ticket].add(error.code)
         self._send(ticket, wire.ANSWER, pack([question, value, failure]))
 
 

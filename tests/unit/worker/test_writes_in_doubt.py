@@ -1,0 +1,255 @@
+"""Each error that a runner reports for a write says correctly whether the write may have taken effect."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import socket
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.coordinator.run.write_errors import may_have_taken_effect
+from node.values.in_runner import PayloadLost
+from node.worker.access import NO_ACCESS, Access
+from node.worker.asks import Asks
+from node.worker.attempts import RunningAttempt
+from node.worker.hosts.in_runner import PackageCalls
+from node.worker.http_client import AiohttpClient
+from node.worker.messages import FromAsk, RunnerSettings, ToAnswer, ToCalls
+from node.worker.runner import _carriable, failed_result
+from node.worker.segments import Segments
+from node.worker.user_steps import adapt, current_attempt
+from thaiyyal import StepContext, StepFailed
+from thaiyyal.contract.plain import pack
+from thaiyyal.host import wire
+from thaiyyal.host.line import failure_of
+from thaiyyal.step_types import describe
+from workflow import errors
+from workflow.messages import StepError, Task
+from workflow.steps.base import HttpFailed, HttpRequest, Services, Settings, Step
+
+LOCAL = Settings(allow_http=True, allow_localhost=True)
+
+
+class RefusingNode:
+    """An outbox whose node refuses every request for a secret."""
+
+    def __init__(self) -> None:
+        self.asks = Asks(self.send)
+        self.sent: asyncio.Queue[Any] = asyncio.Queue()
+
+    def send(self, message: Any) -> None:
+        if isinstance(message, FromAsk):
+            self.asks.answered(ToAnswer(message.number, "the store is down", "store_unavailable"))
+        else:
+            self.sent.put_nowait(message)
+
+    def log(self, *_: Any) -> None:
+        """Discard a log line."""
+
+
+def start(segments: Segments, step: dict[str, Any], node: Any, access: Access = NO_ACCESS) -> RunningAttempt:
+    """Start an attempt of a workflow whose only step has the ID `pay`."""
+    definition = json.dumps({"language": 2, "nodes": [{"id": "pay", **step}], "edges": []}).encode()
+    digest = hashlib.sha256(definition).digest()
+    task = Task("e", 0, (), 1, digest, {}, None, None, None, None, "key", None, None)
+    settings = RunnerSettings(0, (), (), {}, 0, 0, 0, 0, 0, 0.05, 1000, 1000)
+    attempt = RunningAttempt(1, 30, task, segments.load(digest, definition), node, settings, access)
+    current_attempt.set(attempt)
+    return attempt
+
+
+async def outcome(segments: Segments, step: dict[str, Any], access: Access = NO_ACCESS) -> tuple[str, bool]:
+    """Run the step. Return its error code, and whether the coordinator considers the write to be in doubt."""
+    attempt = start(segments, step, RefusingNode(), access)
+    try:
+        result = await segments.run(attempt.loaded, attempt.task, access)
+    except Exception as raised:
+        result = failed_result(attempt, raised)
+    assert result.error is not None
+    error = msgspec.msgpack.decode(msgspec.msgpack.encode(_carriable(result.error)), type=StepError)
+    return error.code, may_have_taken_effect(error, "pay")
+
+
+async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Respond to `/STATUS` or `/STATUS/HEADER=VALUE`. Close the connection after any other request."""
+    request = await reader.read(65536)
+    if request.startswith((b"POST /", b"GET /")) and (path := request.split()[1])[1:4].isdigit():
+        header = path[5:].replace(b"=", b": ", 1) or b"Server: test"
+        writer.write(
+            b"HTTP/1.1 %s X\r\n%s\r\nConnection: close\r\nContent-Length: 0\r\n\r\n" % (path[1:4], header)
+        )
+    writer.close()
+
+
+async def lookup(host: str, port: int) -> list[str]:
+    raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+
+@pytest.fixture
+async def client() -> AsyncIterator[AiohttpClient]:
+    made = AiohttpClient(lookup=lookup)
+    yield made
+    await made.close()
+
+
+@pytest.mark.parametrize(
+    ("url", "code", "in_doubt"),
+    [
+        *[(f"http://OPEN/{status}", "http_status", False) for status in (400, 408, 409, 429, 501, 505)],
+        *[
+            (f"http://OPEN/{status}", "http_status", True)
+            for status in (202, 304, 499, 500, 502, 503, 504, 524)
+        ],
+        ("http://OPEN/503/Retry-After=0", "http_status", False),
+        ("http://OPEN/504/Retry-After=1", "http_status", True),
+        ("http://OPEN/303/Location=/404", "http_status", True),
+        ("http://OPEN/303/Location=http://CLOSED/", "http_failed", True),
+        ("http://OPEN/303/Location=file:///", "http_failed", True),
+        ("http://OPEN/no-response", "http_failed", True),
+        ("https://OPEN/no-handshake", "http_failed", False),
+        ("http://CLOSED/", "http_failed", False),
+        ("http://unknown.test/", "http_failed", False),
+    ],
+)
+async def test_only_a_refusal_or_an_unsent_request_proves_that_a_post_had_no_effect(
+    client: AiohttpClient, url: str, code: str, in_doubt: bool
+) -> None:
+    segments = Segments(Services(LOCAL, lambda: datetime.now(UTC), client))
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+            for name, bound in (("OPEN", server.sockets[0]), ("CLOSED", closed)):
+                url = url.replace(name, f"127.0.0.1:{bound.getsockname()[1]}")
+            step = {"type": "http", "data": {"method": "POST", "url": url, "expected_statuses": [200]}}
+            assert await outcome(segments, step) == (code, in_doubt)
+
+
+@pytest.mark.parametrize("error", [HttpFailed("the node did not respond"), TimeoutError()])
+async def test_a_failure_before_the_connection_is_not_in_doubt(
+    client: AiohttpClient, error: Exception
+) -> None:
+    async def admit(scheme: str, host: str, port: int) -> None:
+        raise error
+
+    with pytest.raises(HttpFailed) as caught:
+        await client(HttpRequest("POST", "http://unknown.test/", LOCAL), admit)
+    assert not caught.value.in_doubt
+
+
+def with_step(function: Any, payloads: Any = None) -> Segments:
+    return Segments(Services(step_types={"mine": adapt(describe(function, name="mine"))}), payloads)
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "in_doubt"),
+    [
+        (ConnectionResetError(), "step_failed", True),
+        (type("StepFailed", (Exception,), {})(), "step_failed", True),
+        (StepFailed("declined"), "step_failed", False),
+        (StepFailed("declined", code="unavailable"), "unavailable", False),
+        *[
+            (StepFailed("failed", code=code), code, True)
+            for code in ("outcome_unknown", "timeout", "command_failed", "connection_lost", "partly_written")
+        ],
+    ],
+)
+async def test_a_python_step_is_in_doubt_unless_it_reports_a_refusal(
+    error: Exception, code: str, in_doubt: bool
+) -> None:
+    def pay() -> None:
+        raise error
+
+    assert await outcome(with_step(pay), {"type": "mine"}) == (code, in_doubt)
+
+
+async def test_an_unhandled_error_of_the_context_is_not_a_refusal() -> None:
+    def read_secret(*, ctx: StepContext) -> None:
+        ctx.secret("RECEIPTS")
+
+    def meter(*, ctx: StepContext) -> None:
+        ctx.meter("payments", -1)
+
+    assert await outcome(with_step(read_secret), {"type": "mine"}, Access(None, None)) == (
+        "store_unavailable",
+        True,
+    )
+    assert await outcome(with_step(meter), {"type": "mine"}) == ("meter_invalid", True)
+
+
+async def test_a_redacted_error_code_is_not_a_refusal() -> None:
+    def pay() -> None:
+        raise StepFailed("no response", code="outcome_unknown")
+
+    code, in_doubt = await outcome(
+        with_step(pay), {"type": "mine"}, Access(None, {"WORD": "outcome_unknown"})
+    )
+    assert code != "outcome_unknown"
+    assert in_doubt
+
+
+@pytest.mark.parametrize(("failing", "in_doubt"), [("filled", False), ("cut", True)])
+async def test_a_storage_failure_is_in_doubt_only_after_the_step_has_run(
+    failing: str, in_doubt: bool
+) -> None:
+    def fail(*_: Any) -> None:
+        raise PayloadLost("the disk is full")
+
+    payloads = SimpleNamespace(**{"filled": lambda task: task, failing: fail})
+    assert await outcome(with_step(lambda: 1, payloads), {"type": "mine"}) == ("payload_lost", in_doubt)
+
+
+@pytest.mark.parametrize(
+    ("step_type", "error", "asks", "in_doubt"),
+    [
+        ("acme.pay", ConnectionResetError(), False, True),
+        ("acme.pay", StepFailed("declined", code="sql_failed"), True, False),
+        ("acme.pay", StepFailed("down", code="store_unavailable"), False, False),
+        ("acme.pay", StepFailed("down", code="store_unavailable"), True, True),
+        ("postgres.execute", StepFailed("failed", code="sql_failed"), False, False),
+        ("postgres.command", StepFailed("failed", code="sql_failed"), False, True),
+        ("mysql.command", StepFailed("failed", code="sql_failed"), False, True),
+        ("mysql.command", StepFailed("failed", code="connection_failed"), False, False),
+        ("mail.mark", StepFailed("failed", code="refused"), False, True),
+    ],
+)
+async def test_the_error_of_a_package_is_classified_in_the_runner(
+    step_type: str, error: Exception, asks: bool, in_doubt: bool
+) -> None:
+    node: Any = RefusingNode()
+    attempt = start(with_step(lambda: 1), {"type": "mine"}, node, Access(None, None))
+    attempt.loaded.hosted["pay"] = step_type, "first"
+    calls = PackageCalls(node)
+    call = asyncio.create_task(calls(Step("pay", step_type, None), []))
+    await node.sent.get()
+    if asks:
+        calls.receive(ToCalls([(1, wire.SAY, pack(["ask", 1, "secret", "RECEIPTS"]))]))
+        await node.sent.get()
+    calls.receive(ToCalls([(1, wire.FAILED, failure_of(error))]))
+    with pytest.raises(errors.StepFailed) as caught:
+        await call
+    failed = caught.value
+    reported = StepError(failed.code, failed.text, "pay", type=failed.type, in_doubt=failed.in_doubt)
+    assert may_have_taken_effect(reported, "pay") == in_doubt
+
+
+def test_an_error_of_an_earlier_step_counts_only_if_the_whole_task_has_run() -> None:
+    assert not may_have_taken_effect(StepError("step_failed", "", "prepare", in_doubt=True), "pay")
+    assert may_have_taken_effect(StepError("output_too_large", "", "prepare"), "pay")
+
+
+@pytest.mark.parametrize(
+    ("status", "retryable", "in_doubt"),
+    [(402, False, False), (303, False, True), (524, False, True), (504, True, True)],
+)
+def test_an_http_error_that_an_older_version_stored_is_judged_by_its_message(
+    status: int, retryable: bool, in_doubt: bool
+) -> None:
+    error = StepError("http_status", f"POST https://shop.test/pay answered {status}: no", "pay", retryable)
+    assert may_have_taken_effect(error, "pay") == in_doubt
