@@ -9,7 +9,6 @@ from functools import partial
 import pytest
 
 import thaiyyal_redis as redis
-from tests.packages.failing import is_in_doubt
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.losing import losing
 from tests.packages.servers.redis import VALKEY, Sentinel, Valkey
@@ -112,14 +111,6 @@ async def test_what_has_failed_half_way_is_not_done_again(run):
         error = await failure(run(redis.execute, commands=lines, ctx=ctx))
         assert (error.code, error.message[:22]) == ("partly_written", "commands[1]: WRONGTYPE")
     assert (await run(redis.get, key="n"))["value"] == "1"
-
-
-async def test_a_script_that_fails_after_its_first_command_leaves_the_write_in_doubt(run):
-    error = await failure(
-        run(redis.execute, commands=commands(["INCR", "n"], ["RPUSH", "list", *range(9000)]))
-    )
-    assert (await run(redis.get, key="n"))["value"] == "1"
-    assert is_in_doubt("redis.execute", error)
 
 
 @pytest.mark.parametrize("then", ["cut", "refuse"])

@@ -202,6 +202,7 @@ async def test_an_exception_is_a_step_error_and_its_traceback_is_logged():
         error = (await under_test.run("raise_error")).error
         assert error is not None
         assert (error.code, error.type, error.retryable) == ("step_failed", "ValueError", True)
+        assert error.in_doubt
         assert error.message == transcribed("it", "ValueError: that is no good")
         await under_test.until(lambda: any("worker_steps.py" in line.text for line in under_test.logs))
 

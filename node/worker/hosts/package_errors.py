@@ -11,7 +11,6 @@ from typing import Final
 
 _HTTP: Final = r"^connection_failed: \S+ answers 3\d\d,|^refused: \S+ answers 499\b"
 _SQL_COMMAND: Final = r"^(?!connection_failed:|invalid_data:)"
-_REDIS: Final = r"^connection_failed: .*@user_script:(?:[5-9]|\d\d)"
 
 _PATTERNS: Final = {
     # A GraphQL error can follow fields that have run, or come from a gateway whose upstream service timed out.
@@ -23,8 +22,6 @@ _PATTERNS: Final = {
     "postgres.command": _SQL_COMMAND,
     # If one queue rejects a message, the other queues of the exchange still receive it.
     "rabbitmq.publish": r"^refused: a queue has refused",
-    # Line 4 of the script stores the idempotency key. Redis does not roll back a script that fails after it.
-    **{f"redis.{step}": _REDIS for step in ("add", "delete", "execute", "increment", "publish", "set")},
     **{
         f"s3.{step}": _HTTP + r"|^connection_failed: \S+ does not answer as S3|.*: 499 \("
         for step in ("copy", "delete", "write")

@@ -21,7 +21,7 @@ from node.bundles.words import CODES
 from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.replay.origins.job import FindOrigin
 from node.coordinator.run import commands as c
-from node.coordinator.run import doubts
+from node.coordinator.run import doubts, write_errors
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from tests.bundles_rig import bundle_of, step_types_of
@@ -77,7 +77,8 @@ def test_a_field_that_nobody_has_classified_counts_as_somebodys():
 
 
 def test_the_codes_that_the_run_rule_looks_at_stay():
-    looked_at = doubts._LEAVES_DOUBT | doubts._NOT_SENT | doubts._NOT_MADE | doubts._NOT_CONNECTED
+    looked_at = doubts._NOT_SENT | doubts._NOT_MADE | doubts._NOT_CONNECTED
+    looked_at |= write_errors.UNKNOWN_OUTCOME | write_errors._FAILED_MIDWAY
     assert looked_at <= CODES
 
 
