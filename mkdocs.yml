@@ -76,6 +76,7 @@ nav: # An entry without a title uses the first heading of its page.
   - Concepts:
       - concepts/executions.md
       - concepts/guarantees.md
+      - concepts/idempotency.md
       - concepts/versions.md
       - concepts/tenants.md
       - failures.md
