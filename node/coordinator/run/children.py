@@ -18,7 +18,16 @@ from node.coordinator.state.journal import Entry, Kind, told
 from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.retry_state import ChildLink, place_key
-from node.coordinator.state.state import Attempt, Definition, Execution, Parent, Scope, Stage, scope_at
+from node.coordinator.state.state import (
+    Attempt,
+    Definition,
+    Execution,
+    Parent,
+    Scope,
+    Stage,
+    scope_at,
+    scopes_of,
+)
 from node.coordinator.state.workflows import LABELS_LEVEL, NO_DRAW, draw_of, resolve
 from node.telemetry.trace_ids import below, execution_span
 from node.tenants import key_of
@@ -29,13 +38,14 @@ from node.values.references import fields_of
 from node.values.sealed import SEAL_MARK, blanked, is_opaque
 from thaiyyal.names import Pin, split_name
 from workflow import codec
-from workflow.messages import StepError, Wait
+from workflow.messages import SegmentResult, StepError, Wait
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 _INPUTS: Final = b"\xa6inputs"
 _FINAL_OUTPUT: Final = b"\xacfinal_output"
+_STOPPED: Final = SegmentResult({}, (), None, {}, StepError("cancelled", "the child has ended", None))
 
 
 def start_child(
@@ -213,7 +223,7 @@ def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Def
     attempt = scope.attempts.get(parent.segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
         return
-    if child.stopped_by_parent and child.status == "cancelled":
+    if child.stopped_by_parent and child.status == "cancelled" and not x.ending:
         continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
     else:
         deliver(t, x, program, scope, attempt, outcome_of(child, definition), may_be_in_doubt(child))
@@ -254,8 +264,48 @@ def go_on_with(
     """Resume a step with the outcome of its child."""
     if (link := child_link(x, program, attempt.segment, scope.path)) is not None:
         link.may_be_in_doubt, link.is_manual_retry = is_in_doubt, False
+    if x.ending:  # See `wait_for_stopping_child`.
+        x.active -= 1
+        t.report_late(x, program, scope, attempt, _STOPPED)
+        return
     t.unpark(x, scope, attempt, fired=False)
     t.resume(x, program, scope, attempt, outcome)
+
+
+def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
+    """Cancel the child of a cancelled execution, and return True, if the execution must wait for the child's writes.
+
+    The attempt then counts as active until the child has ended.
+    """
+    if x.ending != "cancelled" or t.state.level < LEVEL_0_23:
+        return False
+    if not t.outside(About.CHILD_WRITES, _child_is_writing, x, scope, attempt):
+        return False
+    child_id = attempt.name or ""
+    t.unpark(x, scope, attempt, fired=False)
+    attempt.name = child_id
+    x.active += 1
+    leave_child(t, child_id)
+    return True
+
+
+def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions.get(attempt.name or "")
+    if (
+        child is None
+        or child.parent is None
+        or child.parent.on_cancel != "cancel"
+        or not is_attached(child, attempt)
+    ):
+        return None
+    writes = t.state.definitions[child.plan].program.writes
+    for inner in scopes_of(child):
+        for each in inner.attempts.values():
+            if each.stage == Stage.ACTIVE and writes[each.segment]:
+                return True
+            if each.stage == Stage.CHILD and _child_is_writing(t, child, inner, each):
+                return True
+    return None
 
 
 def leave_child(t: Transition, child_id: str) -> None:

@@ -64,6 +64,8 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         if attempt.stage == Stage.ACTIVE:
             continue
         child_id = attempt.name if attempt.stage == Stage.CHILD else None
+        if child_id is not None and t.wait_for_stopping_child(x, scope, attempt):
+            continue
         if attempt.stage == Stage.QUEUED:
             count_down(t.state.queued, program.queues[segment])
         if attempt.loop is not None and (x.ending != "cancelled" or _is_continuable_child(t, x)):

@@ -41,6 +41,7 @@ class About(IntEnum):
     PROBLEM = 11  # why a result does not count: of its payloads, of its keys
     NODE_KIND = 12  # the label `class` of the node that had the attempt
     BREAKPOINT = 13  # (ids, until when) of those that hold the step
+    CHILD_WRITES = 14  # True: the child of a cancelled execution has a running write
 
 
 class Taken(Struct, frozen=True, array_like=True, gc=False):

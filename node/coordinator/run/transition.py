@@ -306,6 +306,7 @@ class Transition(Moment):
     start_child = children.start_child
     tell_parent = children.tell_parent
     leave_child = children.leave_child
+    wait_for_stopping_child = children.wait_for_stopping_child
 
     is_doomed = staticmethod(is_doomed)
 

@@ -215,6 +215,8 @@ def _check_execution(
                 active += 1
                 if program.writes[segment]:
                     granted[program.queues[segment]] = granted.get(program.queues[segment], 0) + 1
+            elif attempt.stage == Stage.CHILD and execution.ending:
+                active += 1
             elif attempt.stage == Stage.LOOP:
                 loops += 1
             else:

@@ -304,7 +304,7 @@ class Execution(_Run, array_like=True, kw_only=True):
     tags: dict[str, str]
     tenant: str
     journal: list[Entry]
-    active: int = 0  # attempts that are ACTIVE
+    active: int = 0  # attempts that are ACTIVE, and children whose writes a cancellation waits for
     parked: int = 0  # attempts in every other stage but LOOP
     scopes: dict[ScopeKey, Body] | None = None
     shared: bytes | None = None  # level 1: shared state of the steps

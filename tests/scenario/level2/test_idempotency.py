@@ -370,6 +370,18 @@ async def test_cancel_waits_for_a_running_write_and_stores_its_result(node, serv
     assert (cancelled.status, list(cancelled.node_results), len(service.effects)) == ("cancelled", ["pay"], 1)
 
 
+async def test_cancel_waits_for_a_running_write_of_a_grandchild(node, service):
+    await node.register("grandchild", chain(post("pay", "sleep"), post("book")))
+    await node.register("child", chain(call(workflow_id="grandchild")))
+    started = await node.start(chain(call()))
+    await until(lambda: service.effects)
+    assert (await node.engine.cancel(started.id)).status == "cancelling"
+    service.may_respond.set()
+    assert ((await node.end(started.id)).status, node.engine.state.executions) == ("cancelled", {})
+    grandchild = await node.end(await child_of(node, await child_of(node, started.id)))
+    assert (list(grandchild.node_results), service.effects) == (["pay"], ["/pay"])
+
+
 async def test_cancel_oldest_waits_for_a_running_write(node, service):
     policy = {"concurrency": {"max": 1, "on_full": "cancel_oldest"}}
     payload = chain(post("pay", "sleep"), post("book")) | {"policy": policy}
