@@ -93,6 +93,7 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
     "Ask": {Has.VALUE: "title values", Has.NAME: "names", Has.TEXT: "deputies"},
     "Talk": {Has.OURS: "kind", Has.TEXT: "by to", Has.VALUE: "text"},
     "Entry": {Has.OURS: "timings steps", Has.TOLD: "text", Has.USAGE: "usage", Has.TEXT: "node"},
+    "Ancestor": {Has.OURS: "id steps"},
     "Parent": {Has.OURS: "id on_cancel"},
     "Paused": {Has.TEXT: "by claimed_by", Has.ERROR: "reason"},
     "Starter": {Has.OURS: "table on_full", Has.TEXT: "name key batch by delivery"},

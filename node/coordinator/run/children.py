@@ -137,7 +137,8 @@ def _accept_child(
     if row is not None and (problem := why_no_child(state, x, row)):
         return "result_invalid", problem, False
     keys = [given[text] for text in expressions] if is_sealed and expressions else None
-    full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys)
+    ancestors = t.ancestors_for(x, scope, attempt)
+    full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
     if full:
         return "limit_exceeded", full, True
     child = t.accept(
@@ -156,6 +157,7 @@ def _accept_child(
         trace=below(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
+    child.ancestors = ancestors
     enrol(t, child, chosen.label, draw)
     if row is not None:
         give_row(t, child, row, around=row_of(x, scope), feeds=True)

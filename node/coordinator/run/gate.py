@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.run import judged
+from node.coordinator.run.limits import slots_in_use
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.budgets import Line, budget_id, how_to_raise
 from node.coordinator.state.effects import Refused, TimerKey, TimerSet
@@ -21,7 +22,7 @@ from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.keyed import KeyedFull
 from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
-from node.coordinator.state.slots import TURN, WHOLE, SlotKey, gate_key, key_under
+from node.coordinator.state.slots import TURN, WHOLE, Ancestor, SlotKey, gate_key, key_under, owners_in
 from node.coordinator.state.state import PHASE_MASK, Execution, Gate, Phase, State, line_of
 from node.values.policy_keys import keys_or_shared
 from workflow.messages import StepError
@@ -45,6 +46,7 @@ def why_full(
     id: str,
     context: bytes | None,
     keys: list[str] | None,
+    ancestors: tuple[Ancestor, ...] | None = None,
 ) -> str:
     """Why an execution cannot be accepted now; "" if it can. Only a workflow that says `reject` refuses one."""
     rule = program.gate
@@ -53,30 +55,39 @@ def why_full(
     if keys is None and program.keys:
         keys = keys_or_shared(program.keys, context, tenant, id, level=t.state.level)
     key = key_under(rule, program, tenant, workflow_id, keys)
-    if under_way(t, key, WHOLE)[0] < rule.most:
+    if under_way(t, key, WHOLE, ancestors)[0] < rule.most:
         return ""
     return f"{rule.most} executions with the key {key[1]!r} are under way (limit concurrency.max of the workflow)"
 
 
-def under_way(t: Transition, key: SlotKey, segment: int) -> tuple[int, str]:
-    """How many have a slot of this key, or come for one as a whole in this batch, which the index has not yet; and the
-    oldest of them. Its cost is that of the batch, however many slots there are."""
-    slots = t.state.slots
-    count, coming = slots.held(key), ""
+def under_way(
+    t: Transition, key: SlotKey, segment: int, ancestors: tuple[Ancestor, ...] | None = None
+) -> tuple[int, str]:
+    """Return how many slots of this key are unavailable to a new execution with these ancestors, and the oldest holder.
+
+    The count includes executions that ask for a slot in this batch. Its cost depends only on the size of the batch.
+    """
+    slots, can_borrow = t.state.slots, t.state.level >= LEVEL_0_23
+    ended, coming = 0, []
     for x, program, _ in t.slots_of.values():
         if x.status:
-            if t.state.level >= 4:  # before, one that has ended had its slot until the end of the batch
-                count -= slots.held_by(x, key)
-            continue
-        if segment == TURN:
-            comes = x.gate == Gate.TURN and x.starter is not None and (x.tenant, x.starter.key) == key
-        else:
-            comes = x.gate == Gate.SLOT and gate_key(x, program) == key
-        if comes:
-            count += 1
-            coming = coming or x.id
-    oldest = next((holder[3] for holder in slots.oldest(key) if holder[3] in t.state.executions), coming)
-    return count, oldest
+            if can_borrow:  # a borrowed slot returns to its lender, which only the index can tell
+                t.keys_to_settle += tuple(slots.forget(x.id))
+            elif t.state.level >= 4:  # before, one that has ended had its slot until the end of the batch
+                ended += slots.held_by(x, key)
+        elif segment == TURN:
+            if x.gate == Gate.TURN and x.starter is not None and (x.tenant, x.starter.key) == key:
+                coming.append(x)
+        elif x.gate == Gate.SLOT and gate_key(x, program) == key:
+            coming.append(x)
+    forest = slots.forest(key)
+    lent = {forest.lender_among(owners_in(x.ancestors)) for x in coming if x.ancestors} - {None}
+    count = slots_in_use(t.state, key) - ended + len(coming) - len(lent)
+    lender = forest.lender_among(owners_in(ancestors))
+    if lender is not None and lender not in lent:
+        count -= len(forest.lenders) + (lender not in forest.lenders)  # as in `limits._lend`
+    first = coming[0].id if coming else ""
+    return count, next((holder[3] for holder in slots.oldest(key) if holder[3] in t.state.executions), first)
 
 
 def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: int) -> Refused | None:

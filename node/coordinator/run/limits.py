@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from node.coordinator.run.moves import About, LetIn, TurnedAway
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.keyed import KeyedFull
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program, RateRule, SlotRule
-from node.coordinator.state.slots import TURN, SlotKey, rule_at, slot_key
-from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, index_slots, scope_at
+from node.coordinator.state.slots import (
+    TURN,
+    Ancestor,
+    Holder,
+    SlotKey,
+    Waiter,
+    ancestors_of_child,
+    owners_in,
+    rule_at,
+    slot_key,
+)
+from node.coordinator.state.starter import Starter
+from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
 from workflow.messages import StepError
 
 if TYPE_CHECKING:
@@ -19,7 +31,7 @@ if TYPE_CHECKING:
 def look_at_slots(t: Transition, x: Execution) -> None:
     """At the end of the batch; whoever calls `touch` may open, end or hold up a step that needs a slot."""
     program = t.state.definitions[x.plan].program
-    if program.has_slots or x.starter is not None:
+    if program.has_slots or x.starter is not None or (x.ancestors and t.state.slots.waited_for(x.id)):
         found = t.slots_of.get(x.id)
         if found is None or found[0] is not x:  # another one had its id: it has ended, and was revived
             t.slots_of[x.id] = (x, program, found[2] if found is not None else [])
@@ -29,6 +41,18 @@ def look_at_slot(t: Transition, x: Execution, scope: Scope, segment: int) -> Non
     """Call where a step begins or ceases to hold a slot, or to wait for one."""
     if x.id in t.slots_of:
         t.slots_of[x.id][2].append((segment, scope.path))
+
+
+def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:
+    """Return the value of `Execution.ancestors` for the child that this attempt starts."""
+    if t.state.level < LEVEL_0_23:
+        return None
+    return ancestors_of_child(x, t.state.definitions[x.plan].program, attempt.segment, scope.path)
+
+
+def slots_in_use(state: State, key: SlotKey) -> int:
+    """Return the number of slots in use. Below feature level 20 nothing is lent, and every holder counts."""
+    return state.slots.held(key) if state.level >= LEVEL_0_23 else len(state.slots.oldest(key))
 
 
 def take_rate(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
@@ -75,12 +99,12 @@ def _rate_key(x: Execution, rule: RateRule) -> tuple[str, str]:
 def settle_slots(t: Transition) -> None:
     """The end of a batch: index what has changed, and let in who waits, for each key in its order."""
     state = t.state
-    while t.slots_of or t.without_rate:
+    while t.slots_of or t.without_rate or t.keys_to_settle:
         refused, t.without_rate = t.without_rate, []
         for each in refused:
             _fail_without_rate(t, *each)
         touched, t.slots_of = t.slots_of, {}
-        changed: set[SlotKey] = set()
+        changed, t.keys_to_settle = set(t.keys_to_settle), ()
         for x, program, spots in touched.values():
             changed |= index_slots(state.slots, x, program, spots)
             changed.update(state.slots.waited_for(x.id))
@@ -108,46 +132,105 @@ def turn_away(
     t.fail_attempt(x, program, scope, attempt, error, None)
 
 
+class _Candidate(NamedTuple):
+    """A waiter that can be admitted. `attempt` is None if a whole execution waits before its first step."""
+
+    x: Execution
+    program: Program
+    scope: Scope
+    attempt: Attempt | None
+    rule: SlotRule | Starter
+
+
+def _candidate(state: State, waiter: Waiter) -> _Candidate | None:
+    """Look up a waiter. Return None if it has stopped waiting in this batch, or lets others pass while it is paused."""
+    _, _, _, segment, path, id = waiter
+    x = state.executions.get(id)
+    if x is None or x.paused is not None or x.is_migrating:
+        return None
+    program = state.definitions[x.plan].program
+    rule = rule_at(x, program, segment)
+    assert rule is not None, "it waits"
+    if segment < 0:
+        waits = x.gate == (Gate.TURN if segment == TURN else Gate.SLOT)
+        return _Candidate(x, program, x, None, rule) if waits else None
+    scope = scope_at(x, program, segment, path)
+    attempt = scope.attempts.get(segment) if scope is not None else None
+    if scope is None or attempt is None or attempt.stage != Stage.SLOT:
+        return None
+    return _Candidate(x, program, scope, attempt, rule)
+
+
+def _admit(t: Transition, candidate: _Candidate) -> None:
+    x, program, scope, attempt, _ = candidate
+    if attempt is None:
+        t.touch(x)
+        t.enter(x, program)
+    else:
+        give_slot(t, x, program, scope, attempt)
+
+
 def let_in(t: Transition, key: SlotKey) -> None:
     """Give free slots to who waits. Those that are let in are seen by the next look at what was touched."""
     state = t.state
-    free = -state.slots.held(key)
+    if state.level >= LEVEL_0_23:
+        _lend(t, key)
+    free = -slots_in_use(state, key)
     ending: int | None = None
-    for _, _, _, segment, path, id in state.slots.in_line(key):
-        x = state.executions.get(id)
-        if x is None:
-            continue  # ended by what was let in, or refused, before it
-        program = state.definitions[x.plan].program
-        is_whole = segment < 0  # it waits before its first step (gate.py)
-        rule = rule_at(x, program, segment)
-        assert rule is not None, "it waits"
-        scope = x if is_whole else scope_at(x, program, segment, path)
-        attempt = scope.attempts.get(segment) if scope is not None else None
-        if is_whole:
-            waits = x.gate == (Gate.TURN if segment == TURN else Gate.SLOT)
-        else:
-            waits = attempt is not None and attempt.stage == Stage.SLOT
-        if scope is None or not waits or x.paused is not None or x.is_migrating:
-            continue  # ended by what was let in before it; or it lets others pass until it goes on
+    for waiter in state.slots.in_line(key):
+        candidate = _candidate(state, waiter)
+        if candidate is None:
+            continue
+        x, program, scope, attempt, rule = candidate
         if free + rule.most > 0:
             free -= 1
-            if attempt is None:
-                t.touch(x)
-                t.enter(x, program)
-            else:
-                give_slot(t, x, program, scope, attempt)
+            _admit(t, candidate)
         elif rule.on_full == "reject" and attempt is not None:
             text = f"{rule.most} steps with the key {key[1]!r} are under way (limit concurrency.max)"
             turn_away(t, x, program, scope, attempt, text)
         elif rule.on_full == "cancel_oldest":
             if ending is None:
-                ending = _slots_ending(t, key)
+                ending = _slots_ending(state, key)
             if free + rule.most + ending > 0:
                 ending -= 1  # that slot will be free
-                continue
-            _cancel_oldest(t, key, x)
+            elif not _cancel_oldest(t, key, x):
+                return
         else:
             return  # who waits behind it may not pass
+
+
+def _lend(t: Transition, key: SlotKey) -> None:
+    """Lend each slot that is not lent yet to the first descendant that its holder waits for.
+
+    A borrower may have a lower `max` than its lender. That `max` is compared with the slots in use, except those of
+    holders that also wait to lend theirs: counting them would block all of them forever.
+    """
+    forest = t.state.slots.forest(key)
+    busy = forest.in_use - len(forest.lenders)
+    for lender in sorted(forest.lenders, key=lambda owner: forest.waiting_below[owner][0]):
+        for waiter in forest.waiting_below[lender]:
+            candidate = _candidate(t.state, waiter)
+            if candidate is None or not _is_awaited(t.state, candidate.x, lender[0]):
+                continue
+            if busy < candidate.rule.most:
+                busy += 1
+                _admit(t, candidate)
+            break
+
+
+def _is_awaited(state: State, x: Execution, ancestor_id: str) -> bool:
+    """Return whether the ancestor waits for this execution, directly or through the executions between them."""
+    while x.id != ancestor_id:
+        link = x.parent
+        parent = state.executions.get(link.id) if link is not None else None
+        if link is None or parent is None:
+            return False
+        scope = scope_at(parent, state.definitions[parent.plan].program, link.segment, link.path)
+        attempt = scope.attempts.get(link.segment) if scope is not None else None
+        if attempt is None or attempt.stage != Stage.CHILD or attempt.name != x.id:
+            return False
+        x = parent
+    return True
 
 
 def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -159,22 +242,56 @@ def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attem
         t.may_run(x, program, scope, attempt)
 
 
-def _slots_ending(t: Transition, key: SlotKey) -> int:
-    """Slots of executions that are ending: they will be free."""
-    found = [t.state.executions.get(holder[3]) for holder in t.state.slots.oldest(key)]
-    return sum(x is not None and x.ending != "" for x in found)
+def _slots_ending(state: State, key: SlotKey) -> int:
+    """Return the number of slots that will be free once the executions that are ending have ended."""
+    holders = state.slots.oldest(key)
+    if state.level < LEVEL_0_23:
+        found = [state.executions.get(holder[3]) for holder in holders]
+        return sum(x is not None and x.ending != "" for x in found)
+    live = [holder for holder in holders if holder[3] in state.executions]
+    staying = [state.slots.lineage(holder) for holder in live if not state.executions[holder[3]].ending]
+    above = {owner for lineage in staying for owner in lineage[1:]}
+    return state.slots.held(key) - sum(lineage[0] not in above for lineage in staying)
 
 
-def _cancel_oldest(t: Transition, key: SlotKey, by: Execution) -> None:
-    """End the oldest execution that holds a slot and is not ending."""
-    state = t.state
+def _may_cancel(state: State, key: SlotKey, holder: Holder, x: Execution, by: Execution) -> bool:
+    """Return whether `cancel_oldest` may cancel `x`. It must not be an ancestor of `by`, and must free a slot."""
+    if any(ancestor.id == x.id for ancestor in by.ancestors or ()):
+        return False
+    forest = state.slots.forest(key)
+    if not forest.holding.isdisjoint(owners_in(x.ancestors)):
+        return False  # its slot would return to the lender
+    owner = state.slots.lineage(holder)[0]
+    if forest.is_leaf(owner):
+        return True
+    lineages = [state.slots.lineage(each) for each in state.slots.oldest(key)]
+    borrowers = [state.executions.get(lineage[0][0]) for lineage in lineages if owner in lineage]
+    return all(each is None or each.ending or _is_cancelled_with(state, each, x) for each in borrowers)
+
+
+def _is_cancelled_with(state: State, x: Execution, ancestor: Execution) -> bool:
+    if not _is_awaited(state, x, ancestor.id):
+        return False
+    while x is not ancestor and x.parent is not None and x.parent.on_cancel == "cancel":
+        x = state.executions[x.parent.id]
+    return x is ancestor
+
+
+def _cancel_oldest(t: Transition, key: SlotKey, by: Execution) -> bool:
+    """Cancel the oldest holder that is not ending. Return False if `by` has to queue behind holders that it may not
+    cancel."""
+    state, must_queue = t.state, False
     for holder in state.slots.oldest(key):
         x = state.executions.get(holder[3])
         if x is None or x.ending or x is by:
+            continue
+        if state.level >= LEVEL_0_23 and not _may_cancel(state, key, holder, x, by):
+            must_queue = True
             continue
         t.touch(x)
         text = f"cancelled: execution {by.id} has taken its slot of the key {key[1]!r} (cancel_oldest)"
         x.journal.append(Entry(Kind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
         error = StepError("cancelled", text, None, retryable=False)
         t.end(x, state.definitions[x.plan].program, "cancelled", error)
-        return
+        return True
+    return not must_queue

@@ -39,7 +39,7 @@ from node.coordinator.state.levels import ANALYTICS_LEVEL, LEVEL_0_23
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.program import Program
 from node.coordinator.state.requests import Request, RequestKey
-from node.coordinator.state.slots import Spot
+from node.coordinator.state.slots import SlotKey, Spot
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
@@ -70,6 +70,7 @@ class Transition(Moment):
         "caller",
         "carried",
         "images",
+        "keys_to_settle",
         "reporting",
         "slots_of",
         "without_rate",
@@ -86,6 +87,8 @@ class Transition(Moment):
         self.slots_of: dict[str, tuple[Execution, Program, list[Spot]]] = {}
         """Executions whose slots are to be looked at, and the places where they may have changed. Their programs are
         here because one that has ended may have been the last to need its definition."""
+        self.keys_to_settle: tuple[SlotKey, ...] = ()
+        """Further concurrency keys whose waiters may be admitted at the end of the batch."""
         self.without_rate: list[tuple[Execution, Program, Scope, Attempt, str]] = []
         """Steps that fail at the end of the batch: too many wait for their rate, as the text says."""
         self.carried: list[tuple[int, RequestKey, Request | None]] = []
@@ -252,6 +255,7 @@ class Transition(Moment):
     # limits.py
     look_at_slots = limits.look_at_slots
     look_at_slot = limits.look_at_slot
+    ancestors_for = limits.ancestors_for
     take_rate = limits.take_rate
     settle_slots = limits.settle_slots
 

@@ -7,13 +7,19 @@ where these have changed; `check_invariants` compares it with all of them. So no
 worker, a leader or a store.
 
 Those that wait are let in at the end of a batch: higher priority first, then who has waited longest.
+
+A holder lends its slot to a descendant that needs the same key, because each would otherwise wait for the other. The
+holders of one key therefore form a forest, and each leaf uses one slot. The ancestors of a step are the loops around
+it, its execution, the `sub_workflow` step that started that execution, and so on.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+from msgspec import Struct
 
 from node.coordinator.state.program import Program, RateRule, SlotRule
 from node.coordinator.state.starter import Starter
@@ -29,6 +35,8 @@ Waiter = tuple[int, float, int, int, tuple[int, ...], str]
 
 Spot = tuple[int, tuple[int, ...]]
 """(segment, loop path): a place in an execution."""
+Owner = tuple[str, str | int, tuple[int, ...]]
+"""Identifies a step or an execution that can hold a slot: (execution ID, step ID or WHOLE or TURN, loop path)."""
 
 WAITS_AT_GATE: Final = 1
 """`state.Gate.SLOT`."""
@@ -41,7 +49,55 @@ TURN: Final = -2
 _WHOLE: Final[Spot] = (WHOLE, ())
 _TURN: Final[Spot] = (TURN, ())
 _Claim = tuple[SlotKey, Holder | None, Waiter | None]
+K = TypeVar("K")
 T = TypeVar("T", bound=tuple[Any, ...])
+
+
+class Ancestor(Struct, array_like=True, frozen=True):
+    """An execution above a child, and the step in it that leads to the child. Step IDs survive a migration."""
+
+    id: str
+    steps: tuple[str, ...]  # the enclosing loops, outermost first, and then the `sub_workflow` step
+    path: tuple[int, ...]
+
+
+def ancestors_of_child(
+    x: Execution, program: Program, segment: int, path: tuple[int, ...]
+) -> tuple[Ancestor, ...]:
+    """Return the ancestors of the child that this step starts, nearest first."""
+    segments = [segment, *_enclosing_loops(program, segment)]
+    steps = tuple([program.last_steps[each] for each in reversed(segments)])
+    return (Ancestor(x.id, steps, path), *(x.ancestors or ()))
+
+
+def _enclosing_loops(program: Program, segment: int) -> Iterator[int]:
+    while body := program.scope_of[segment]:
+        segment = program.loop_of[body]
+        yield segment
+
+
+def owners_in(ancestors: Sequence[Ancestor] | None) -> list[Owner]:
+    """Return the steps and executions that can lend a slot to a child with these ancestors, nearest first."""
+    owners: list[Owner] = []
+    for each in ancestors or ():
+        owners += [(each.id, each.steps[at], each.path[:at]) for at in reversed(range(len(each.steps)))]
+        owners += [(each.id, WHOLE, ()), (each.id, TURN, ())]
+    return owners
+
+
+def lineage_of(x: Execution, program: Program, spot: Spot) -> list[Owner]:
+    """Return the owner at this spot, followed by the ancestors that can lend it a slot, nearest first."""
+    segment, path = spot
+    owners: list[Owner] = [(x.id, segment if segment < 0 else program.last_steps[segment], path)]
+    if segment >= 0:
+        for depth, loop in enumerate(_enclosing_loops(program, segment), 1):
+            if program.slots[loop] is not None:
+                owners.append((x.id, program.last_steps[loop], path[:-depth]))
+        if program.gate is not None:
+            owners.append((x.id, WHOLE, ()))
+    if segment != TURN and x.starter is not None:
+        owners.append((x.id, TURN, ()))
+    return owners + owners_in(x.ancestors)
 
 
 class Place(NamedTuple):
@@ -97,8 +153,6 @@ def _claim_at(
     x: Execution, program: Program, spot: Spot, holding: Collection[int], waiting: int
 ) -> _Claim | None:
     """The slot that it holds or waits for there, from the stage of the attempt."""
-    if x.status:
-        return None
     segment, path = spot
     if segment == TURN:
         starter = x.starter
@@ -128,26 +182,63 @@ def _claim_at(
     return slot_key(x, rule), None, (urgent, attempt.since, x.number, segment, path, x.id)
 
 
-class _Claims:
-    """Of one execution."""
+class Forest:
+    """Tracks which holders of one key have lent their slots, and which have descendants that wait for one."""
 
-    __slots__ = ("held", "waited_for", "waits")
+    __slots__ = ("held_below", "holding", "in_use", "lenders", "waiting_below")
 
     def __init__(self) -> None:
-        self.held: dict[Spot, tuple[SlotKey, Holder]] = {}
-        self.waits: dict[Spot, tuple[SlotKey, Waiter]] = {}
-        self.waited_for: dict[SlotKey, int] = {}  # key -> how often
+        self.holding: set[Owner] = set()
+        self.held_below: dict[Owner, int] = {}  # the number of descendants that hold a slot
+        self.waiting_below: dict[Owner, list[Waiter]] = {}  # ascending
+        self.lenders: dict[Owner, None] = {}  # the leaves that have waiting descendants
+        self.in_use = 0  # the number of leaves
+
+    def is_leaf(self, owner: Owner) -> bool:
+        """Return whether the owner holds a slot that it has not lent."""
+        return owner in self.holding and owner not in self.held_below
+
+    def lender_among(self, ancestors: Iterable[Owner]) -> Owner | None:
+        """Return the ancestor that has a slot to lend. At most one of them is a leaf."""
+        return next(filter(self.is_leaf, ancestors), None)
+
+    def update(self, lineage: Sequence[Owner], waiter: Waiter | None, change: int) -> None:
+        """Add (1) or remove (-1) a claim. The claim is a held slot if `waiter` is None."""
+        for depth, owner in enumerate(lineage):
+            self.in_use -= self.is_leaf(owner)
+            if waiter is None and depth:
+                _count(self.held_below, owner, change)
+            elif waiter is None:
+                (self.holding.add if change > 0 else self.holding.remove)(owner)
+            elif depth:
+                _update_line(self.waiting_below, owner, waiter, change)
+            is_leaf = self.is_leaf(owner)
+            self.in_use += is_leaf
+            if is_leaf and owner in self.waiting_below:
+                self.lenders[owner] = None
+            else:
+                self.lenders.pop(owner, None)
+
+    def as_compared(self) -> object:
+        """Return the contents in an order that does not depend on how they were built."""
+        parts = self.holding, self.held_below.items(), self.waiting_below.items(), self.lenders
+        return self.in_use, [sorted(map(repr, part)) for part in parts]
+
+
+_EMPTY_FOREST: Final = Forest()
 
 
 class Slots:
     """The index. Owned by the state; changed at the end of a batch."""
 
-    __slots__ = ("_of", "holders", "waiters")
+    __slots__ = ("_forests", "_of", "_waited_for", "holders", "waiters")
 
     def __init__(self) -> None:
         self.holders: dict[SlotKey, list[Holder]] = {}  # ascending
         self.waiters: dict[SlotKey, list[Waiter]] = {}  # ascending
-        self._of: dict[str, _Claims] = {}
+        self._forests: dict[SlotKey, Forest] = {}
+        self._of: dict[str, dict[Spot, tuple[_Claim, list[Owner]]]] = {}  # claims with their lineages
+        self._waited_for: dict[str, dict[SlotKey, int]] = {}  # waiters in an execution and its descendants
 
     def look(
         self, x: Execution, program: Program, spots: Iterable[Spot], holding: Collection[int], waiting: int
@@ -157,48 +248,64 @@ class Slots:
 
         The cost is that of the places, not of all that wait.
         """
-        mine = self._of.get(x.id) or _Claims()
-        changed: set[SlotKey] = set()
         if x.status:
-            spots = [*mine.held, *mine.waits]
+            return self.forget(x.id)
+        mine = self._of.setdefault(x.id, {})
+        changed: set[SlotKey] = set()
         for spot in (_WHOLE, *spots) if x.starter is None else (_TURN, _WHOLE, *spots):
-            claim = _claim_at(x, program, spot, holding, waiting)
-            key, holder, waiter = claim or (None, None, None)
-            _put(self.holders, mine.held, spot, key, holder, changed)
-            before = mine.waits.get(spot)
-            if _put(self.waiters, mine.waits, spot, key, waiter, changed):
-                if before is not None:
-                    mine.waited_for[before[0]] -= 1
-                    if not mine.waited_for[before[0]]:
-                        del mine.waited_for[before[0]]
-                if key is not None and waiter is not None:
-                    mine.waited_for[key] = mine.waited_for.get(key, 0) + 1
-        if mine.held or mine.waits:
-            self._of[x.id] = mine
-        else:
-            self._of.pop(x.id, None)
+            claim, before = _claim_at(x, program, spot, holding, waiting), mine.get(spot)
+            if claim == (before and before[0]):
+                continue
+            if before is not None:
+                changed.add(self._update(*mine.pop(spot), -1))
+            if claim is not None:
+                mine[spot] = claim, lineage_of(x, program, spot)
+                changed.add(self._update(*mine[spot], 1))
+        if not mine:
+            del self._of[x.id]
         return changed
 
     def forget(self, id: str) -> set[SlotKey]:
-        """The places of an execution get other numbers, and are looked at anew. The keys that it was under."""
-        mine = self._of.pop(id, None) or _Claims()
-        changed: set[SlotKey] = set()
-        for spot in list(mine.held):
-            _put(self.holders, mine.held, spot, None, None, changed)
-        for spot in list(mine.waits):
-            _put(self.waiters, mine.waits, spot, None, None, changed)
-        return changed
+        """Remove all claims of an execution that has ended or is migrating, and return their keys."""
+        return {self._update(*each, -1) for each in self._of.pop(id, {}).values()}
+
+    def _update(self, claim: _Claim, lineage: list[Owner], change: int) -> SlotKey:
+        key, holder, waiter = claim
+        if holder is not None:
+            _update_line(self.holders, key, holder, change)
+        if waiter is not None:
+            _update_line(self.waiters, key, waiter, change)
+            for id in {owner[0] for owner in lineage}:
+                _count(self._waited_for.setdefault(id, {}), key, change)
+                if not self._waited_for[id]:
+                    del self._waited_for[id]
+        if key not in self._forests:
+            self._forests[key] = Forest()
+        self._forests[key].update(lineage, waiter, change)
+        if key not in self.holders and key not in self.waiters:
+            del self._forests[key]
+        return key
+
+    def _claim(self, id: str, spot: Spot) -> _Claim | tuple[None, None, None]:
+        found = self._of[id].get(spot) if id in self._of else None
+        return found[0] if found is not None else (None, None, None)
 
     def holds(self, x: Execution, segment: int, path: tuple[int, ...]) -> bool:
         """Has this step had a slot since before this batch?"""
-        mine = self._of.get(x.id)
-        held = mine.held.get((segment, path)) if mine is not None else None
-        return held is not None and held[1][0] == x.number  # else it has ended since, and was revived
+        holder = self._claim(x.id, (segment, path))[1]
+        return holder is not None and holder[0] == x.number  # else it has ended since, and was revived
 
     def waited_for(self, id: str) -> Collection[SlotKey]:
-        """Keys that an execution waits for."""
-        mine = self._of.get(id)
-        return mine.waited_for if mine is not None else ()
+        """Return the keys that an execution or its descendants wait for."""
+        return self._waited_for.get(id, ())
+
+    def forest(self, key: SlotKey) -> Forest:
+        """Return the lending state of a key. The caller must not change it."""
+        return self._forests.get(key, _EMPTY_FOREST)
+
+    def lineage(self, holder: Holder) -> list[Owner]:
+        """Return the owner of a held slot, followed by its ancestors."""
+        return self._of[holder[3]][holder[1], holder[2]][1]
 
     def in_line(self, key: SlotKey) -> list[Waiter]:
         """Who waits, the next one first. Not to be changed."""
@@ -209,53 +316,41 @@ class Slots:
         return self.holders.get(key, [])
 
     def held(self, key: SlotKey) -> int:
-        """How many slots of this key are taken."""
-        return len(self.holders.get(key, ()))
+        """Return the number of slots in use. A slot that is lent counts once."""
+        return self.forest(key).in_use
 
     def held_by(self, x: Execution, key: SlotKey) -> int:
         """How many of them this execution had before this batch."""
-        mine = self._of.get(x.id)
-        if mine is None:
-            return 0
-        return sum(held == key and holder[0] == x.number for held, holder in mine.held.values())
+        claims = [claim for claim, _ in self._of.get(x.id, {}).values()]
+        return sum(held == key and holder is not None and holder[0] == x.number for held, holder, _ in claims)
 
     def place(self, x: Execution, program: Program, segment: int, path: tuple[int, ...]) -> Place | None:
         """Where a step stands that waits for a slot; None if it does not."""
-        mine = self._of.get(x.id)
-        found = mine.waits.get((segment, path)) if mine is not None else None
+        key, _, waiter = self._claim(x.id, (segment, path))
         rule = rule_at(x, program, segment)
-        if found is None or rule is None:
+        if key is None or waiter is None or rule is None:
             return None
-        key, waiter = found
         return Place(key[1], rule.most, self.held(key), bisect_left(self.waiters[key], waiter), rule.on_full)
 
     def as_compared(self) -> object:
         """Everything, for a comparison."""
-        return (self.holders, self.waiters)
+        forests = [(key, self._forests[key].as_compared()) for key in sorted(self._forests)]
+        waited_for = sorted([(id, sorted(keys.items())) for id, keys in self._waited_for.items()])
+        return (self.holders, self.waiters, forests, waited_for)
 
 
-def _put(
-    lines: dict[SlotKey, list[T]],
-    mine: dict[Spot, tuple[SlotKey, T]],
-    spot: Spot,
-    key: SlotKey | None,
-    entry: T | None,
-    changed: set[SlotKey],
-) -> bool:
-    """This is the entry of a place now, None for none. Whether it was another one."""
-    before = mine.get(spot)
-    now = (key, entry) if key is not None and entry is not None else None
-    if before == now:
-        return False
-    if before is not None:
-        changed.add(before[0])
-        line = lines[before[0]]
-        del line[bisect_left(line, before[1])]
-        if not line:
-            del lines[before[0]]
-        del mine[spot]
-    if now is not None:
-        changed.add(now[0])
-        insort(lines.setdefault(now[0], []), now[1])
-        mine[spot] = now
-    return True
+def _update_line(lines: dict[K, list[T]], key: K, entry: T, change: int) -> None:
+    """Add (1) or remove (-1) an entry of a sorted list. Empty lists are dropped."""
+    if change > 0:
+        insort(lines.setdefault(key, []), entry)
+        return
+    line = lines[key]
+    del line[bisect_left(line, entry)]
+    if not line:
+        del lines[key]
+
+
+def _count(counts: dict[K, int], key: K, change: int) -> None:
+    counts[key] = counts.get(key, 0) + change
+    if not counts[key]:
+        del counts[key]

@@ -43,7 +43,7 @@ from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
 from node.coordinator.state.retry_state import RetryState
 from node.coordinator.state.rights import Rights
-from node.coordinator.state.slots import SlotKey, Slots, Spot, spots_of
+from node.coordinator.state.slots import Ancestor, SlotKey, Slots, Spot, spots_of
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, encode
 from node.coordinator.state.usage import UsageTable
@@ -366,6 +366,7 @@ class Execution(_Run, array_like=True, kw_only=True):
     retry_state: RetryState | None = None  # from feature level 20, like the next two fields
     has_retry_state: bool = False  # False: it started at an earlier level (see run/legacy_retries.py)
     stopped_by_parent: bool = False  # it was cancelled because its parent stopped waiting for it
+    ancestors: tuple[Ancestor, ...] | None = None  # can lend their slots to this child; from level 20 on
 
 
 Scope = Execution | Body

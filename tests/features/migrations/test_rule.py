@@ -293,6 +293,19 @@ async def test_parent_and_child_find_each_other_when_both_have_moved(play):
     assert play.results()["call"]["execution_id"] == child
 
 
+async def test_a_child_keeps_the_slot_that_it_borrowed_when_both_have_moved(play):
+    one = {"policy": {"concurrency": {"key": "'k'", "max": 1}}}
+    play.register(chain(GO, **one), shifted(chain(GO, **one)), id="child")
+    await begun(play, calls(version=1) | one, shifted(calls(version=1) | one))
+    [_, child] = play.state.executions
+    play.start("other")
+    assert [(await play.migrate(id=id)).moved for id in ("x", child)] == [1, 1]
+    assert (play.state.slots.held((TENANT, "k")), play.x("other").attempts) == (1, {})
+    play.send("go", id=child)
+    await play.rest()
+    assert play.x().status == "completed"
+
+
 async def test_a_changed_call_begins_anew_unless_its_child_has_written(play, sink):
     play.register(chain(GO, write(sink, "pay"), signal("end")), id="child")
     await begun(play, calls(), calls(inputs={"n": 1}))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
-from node.coordinator.state.levels import COST_LEVEL, REGIONS_LEVEL
+from node.coordinator.state.levels import COST_LEVEL, LEVEL_0_23, REGIONS_LEVEL
 from node.coordinator.state.member_sites import check_member_site
 from node.coordinator.state.members import Member, Paused, Role, Token, TokenRole, token_id
 from node.coordinator.state.refusal import Refusal
@@ -208,6 +208,8 @@ class RaiseLevel(Own, frozen=True, tag=23):
         if behind:
             text = f"level {self.level} is not spoken by {', '.join(behind[:5])}"
             return Refused("level_held_back", text)
+        if state.level < LEVEL_0_23 <= self.level:  # steps that wait for their own execution can now borrow
+            t.keys_to_settle += tuple(state.slots.waiters)
         state.level = max(state.level, self.level)
         _count_node_time(t)
         return None
