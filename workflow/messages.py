@@ -283,6 +283,7 @@ class Concurrency(Struct, frozen=True, array_like=True):
     max: int
     key: str | None = None
     on_full: str = "queue"  # queue | cancel_oldest | reject
+    scope: str | None = None  # workflow | tenant; from feature level 20 on
 
 
 class RateLimit(Struct, frozen=True, array_like=True):

@@ -157,14 +157,21 @@ def _parse_fairness(data: Any) -> Fairness:
 
 
 def _parse_concurrency(data: Any) -> Concurrency:
-    data = _flow_part(data, "concurrency", frozenset({"key", "max", "on_full"}))
+    data = _flow_part(data, "concurrency", frozenset({"key", "max", "on_full", "scope"}))
     most = _integer(data, "concurrency.max", 1, concurrency_max)
     if most is None:
         raise PolicyInvalid("concurrency.max", "is missing: how many may be under way at once")
     on_full = data.get("on_full", "queue")
     if on_full not in ("queue", "cancel_oldest", "reject"):
         raise PolicyInvalid("concurrency.on_full", f"must be queue, cancel_oldest or reject, not {on_full!r}")
-    return Concurrency(most, data.get("key"), on_full)
+    scope = data.get("scope")
+    if scope not in (None, "workflow", "tenant"):
+        raise PolicyInvalid("concurrency.scope", f"must be workflow or tenant, not {scope!r}")
+    if scope == "tenant" and data.get("key") is None:
+        raise PolicyInvalid(
+            "concurrency.key", "is required with the scope tenant: workflows share a limit by its key"
+        )
+    return Concurrency(most, data.get("key"), on_full, scope)
 
 
 def _parse_rate(data: Any) -> RateLimit:

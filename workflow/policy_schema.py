@@ -158,6 +158,6 @@ def _flow() -> Json:
     return {
         "hedge": {"type": "boolean", "default": False},
         "fairness": part([], weight=weight),
-        "concurrency": part(["max"], max=most, on_full=on_full),
+        "concurrency": part(["max"], max=most, on_full=on_full, scope={"enum": ["workflow", "tenant", None]}),
         "rate": part(["per_second"], per_second=per_second, burst=burst),
     }

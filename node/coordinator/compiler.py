@@ -10,7 +10,13 @@ import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.other_code import python_steps
-from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL, REGIONS_LEVEL, TEMPLATES_LEVEL
+from node.coordinator.state.levels import (
+    ANALYTICS_LEVEL,
+    COST_LEVEL,
+    LEVEL_0_23,
+    REGIONS_LEVEL,
+    TEMPLATES_LEVEL,
+)
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -21,10 +27,11 @@ from workflow.inputs import bind_inputs
 from workflow.level2 import questions
 from workflow.level2.analytics import asks_tables
 from workflow.level2.children import places_of_labels
-from workflow.messages import ControlPlan
+from workflow.messages import ControlPlan, StepPolicy
 from workflow.packages.pins import NO_PACKAGES, Packages
 from workflow.placing import PREFERRED, without_place
 from workflow.plan import Plan, compile_plan
+from workflow.policy import WorkflowPolicy
 from workflow.regions import REGION
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
@@ -138,6 +145,13 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for place, labels in asked.items()
         for field, label in (("region", REGION), ("prefer", PREFERRED))
         if label in labels
+    ]
+    policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
+    policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
+    needs += [
+        Need(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
+        for place, policy in policies.items()
+        if policy.concurrency is not None and policy.concurrency.scope is not None
     ]
     return tuple(needs)
 

@@ -52,6 +52,11 @@ POLICY: Final[Mapping[str, Note]] = {
     "concurrency.key": _KEY,
     "concurrency.max": Note("How many may run at once."),
     "concurrency.on_full": _ON_FULL,
+    "concurrency.scope": Note(
+        "Whether the key belongs to this workflow or to the whole tenant. By default, workflows share the limit but "
+        "do not cancel each other's executions.",
+        rare=True,
+    ),
     "rate": Note("Bounds how often attempts begin. Level 2.", rare=True),
     **_RATE,
     "resources": Note(

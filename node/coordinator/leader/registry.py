@@ -15,9 +15,12 @@ from node.coordinator.engine import Compatibility, Standing, Wishes, WorkflowVie
 from node.coordinator.leader.callers import check_unbroken, compatibility, versions_in_use
 from node.coordinator.leader.fitting import for_its_nodes
 from node.coordinator.leader.marking import check_marks, marks_of
+from node.coordinator.leader.rights import workflow_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.run.marking import is_from_before
+from node.coordinator.shared_keys import shared_key_warnings
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.releases import DRAWS
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
@@ -109,6 +112,14 @@ async def register_workflow(
     stored = coordinator.state.definitions.get(compiled.plan)  # it has the effects that other nodes declare
     rooms = rooms_of(coordinator.state.membership.members.values())
     warnings = [text for _, _, text in too_big(stored.plan if stored else compiled.control, rooms)]
+    if coordinator.state.level >= LEVEL_0_23:  # the advice is to add `scope`, which needs this level
+        warnings += shared_key_warnings(
+            coordinator.state,
+            own_tenant(),
+            workflow_id,
+            compiled.control,
+            lambda id: coordinator.rights.may_read(workflow_of(id)),
+        )
     return replace(view, compatibility=found, warnings=tuple(warnings))
 
 

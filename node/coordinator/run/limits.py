@@ -19,6 +19,7 @@ from node.coordinator.state.slots import (
     owners_in,
     rule_at,
     slot_key,
+    workflow_name,
 )
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
@@ -193,7 +194,7 @@ def let_in(t: Transition, key: SlotKey) -> None:
                 ending = _slots_ending(state, key)
             if free + rule.most + ending > 0:
                 ending -= 1  # that slot will be free
-            elif not _cancel_oldest(t, key, x):
+            elif not _cancel_oldest(t, key, x, rule):
                 return
         else:
             return  # who waits behind it may not pass
@@ -254,6 +255,15 @@ def _slots_ending(state: State, key: SlotKey) -> int:
     return state.slots.held(key) - sum(lineage[0] not in above for lineage in staying)
 
 
+def _is_in_scope(x: Execution, by: Execution, rule: SlotRule | Starter) -> bool:
+    """Return whether `x` has the workflow or the trigger of `by`, or the rule covers the whole tenant."""
+    if isinstance(rule, SlotRule) and rule.scope == "tenant":
+        return True
+    if x.starter and by.starter and (x.starter.table, x.starter.name) == (by.starter.table, by.starter.name):
+        return True
+    return workflow_name(x.workflow_id, x.plan) == workflow_name(by.workflow_id, by.plan)
+
+
 def _may_cancel(state: State, key: SlotKey, holder: Holder, x: Execution, by: Execution) -> bool:
     """Return whether `cancel_oldest` may cancel `x`. It must not be an ancestor of `by`, and must free a slot."""
     if any(ancestor.id == x.id for ancestor in by.ancestors or ()):
@@ -277,7 +287,7 @@ def _is_cancelled_with(state: State, x: Execution, ancestor: Execution) -> bool:
     return x is ancestor
 
 
-def _cancel_oldest(t: Transition, key: SlotKey, by: Execution) -> bool:
+def _cancel_oldest(t: Transition, key: SlotKey, by: Execution, rule: SlotRule | Starter) -> bool:
     """Cancel the oldest holder that is not ending. Return False if `by` has to queue behind holders that it may not
     cancel."""
     state, must_queue = t.state, False
@@ -285,7 +295,9 @@ def _cancel_oldest(t: Transition, key: SlotKey, by: Execution) -> bool:
         x = state.executions.get(holder[3])
         if x is None or x.ending or x is by:
             continue
-        if state.level >= LEVEL_0_23 and not _may_cancel(state, key, holder, x, by):
+        if state.level >= LEVEL_0_23 and not (
+            _is_in_scope(x, by, rule) and _may_cancel(state, key, holder, x, by)
+        ):
             must_queue = True
             continue
         t.touch(x)

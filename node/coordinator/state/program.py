@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from workflow.messages import BodyPlan, ControlPlan, RetryPolicy, SegmentPlan
+from workflow.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
 
 _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 
@@ -30,6 +30,7 @@ class SlotRule(NamedTuple):
     name: str
     most: int
     on_full: str
+    scope: str | None = None
 
 
 class RateRule(NamedTuple):
@@ -174,13 +175,11 @@ class Program:
             for p in self.policies
         )
         self.slots: Final = tuple(
-            SlotRule(self._key(p.concurrency.key), name, p.concurrency.max, p.concurrency.on_full)
-            if p and p.concurrency
-            else None
+            self._slot_rule(p.concurrency, name) if p and p.concurrency else None
             for p, name in zip(self.policies, self.last_steps, strict=True)
         )
         limit, rate = plan.concurrency, plan.rate
-        self.gate: Final = SlotRule(self._key(limit.key), "", limit.max, limit.on_full) if limit else None
+        self.gate: Final = self._slot_rule(limit, "") if limit else None
         """Of whole executions (run/gate.py), as `pace`."""
         self.pace: Final = (
             RateRule(self._key(rate.key), "", rate.burst, rate.burst / rate.per_second) if rate else None
@@ -274,6 +273,9 @@ class Program:
             if segment.body is not None:
                 found += self.steps_in(segment.body)
         return found
+
+    def _slot_rule(self, limit: Concurrency, name: str) -> SlotRule:
+        return SlotRule(self._key(limit.key), name, limit.max, limit.on_full, limit.scope)
 
     def _key(self, text: str | None) -> int:
         return -1 if text is None else self.keys.index(text)

@@ -114,7 +114,17 @@ def slot_key(x: Execution, rule: SlotRule) -> SlotKey:
     """The key that a step of this execution competes under."""
     if rule.key < 0 or x.keys is None:
         return (x.tenant, f"{x.workflow_id}/{rule.name}")
-    return (x.tenant, x.keys[rule.key])
+    return (x.tenant, _scoped(x.keys[rule.key], rule, x.workflow_id, x.plan))
+
+
+def workflow_name(workflow_id: str, plan: bytes) -> str:
+    """Return the ID of a workflow, or the hash of its definition if it has no ID."""
+    return workflow_id or plan.hex()
+
+
+def _scoped(key: str, rule: SlotRule | RateRule, workflow_id: str, plan: bytes) -> str:
+    is_private = isinstance(rule, SlotRule) and rule.scope == "workflow"
+    return f"{workflow_name(workflow_id, plan)}//{key}" if is_private else key
 
 
 def key_under(
@@ -122,8 +132,8 @@ def key_under(
 ) -> SlotKey:
     """The key that an execution competes under as a whole: without one of its own all of its workflow's do."""
     if rule.key < 0 or keys is None:
-        return (tenant, f"{workflow_id or program.plan.hash.hex()}/")
-    return (tenant, keys[rule.key])
+        return (tenant, f"{workflow_name(workflow_id, program.plan.hash)}/")
+    return (tenant, _scoped(keys[rule.key], rule, workflow_id, program.plan.hash))
 
 
 def gate_key(x: Execution, program: Program) -> SlotKey | None:

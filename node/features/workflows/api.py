@@ -390,7 +390,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             "warnings": {
                 "type": "array",
                 "items": TEXT,
-                "description": "Of a registration: steps whose `resources` no member has.",
+                "description": "Warnings of a registration: steps whose `resources` no node has, and concurrency keys "
+                "that other workflows may share.",
             },
         },
         optional=("workflow", "packages", "signers", "compatibility", "warnings", *_STANDING),

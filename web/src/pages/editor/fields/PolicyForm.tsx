@@ -46,6 +46,7 @@ const WORDS: Record<string, Schema> = {
       max: { title: "At once, in the whole cluster" },
       key: key("An expression: each of its values has a limit of its own."),
       on_full: rare("What happens to the others"),
+      scope: rare("Scope of the key"),
     },
   },
   rate: {
