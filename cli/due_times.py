@@ -127,6 +127,14 @@ def starts_text(dues: Sequence[DueTime], now: datetime) -> str:
     return f"{text} (closed)" if dues[0].closed else text
 
 
+def backlog_text(schedule: Schedule) -> str:
+    """Describe the backlog of a schedule. Return an empty string if it has none."""
+    if not schedule.backlog:
+        return ""
+    runs = "1 run starts" if schedule.backlog == 1 else f"{schedule.backlog} runs start"
+    return f"backlog: {runs} {'after `resume`' if schedule.paused else 'in order of arrival'}"
+
+
 def standing(schedule: Schedule) -> list[str]:
     """What is to be known of one beside its due times, a sentence each."""
     lines = []
@@ -139,6 +147,8 @@ def standing(schedule: Schedule) -> list[str]:
         lines.append(
             "the last run failed" if schedule.failures == 1 else f"the last {schedule.failures} runs failed"
         )
-    if schedule.waiting:
-        lines.append(f"{schedule.waiting} {'run waits' if schedule.waiting == 1 else 'runs wait'}")
+    if schedule.backlog:
+        lines.append(backlog_text(schedule))
+    if waiting := schedule.waiting - schedule.backlog:
+        lines.append(f"{waiting} {'run waits' if waiting == 1 else 'runs wait'}")
     return lines

@@ -85,6 +85,8 @@ class Schedule:
     address: str | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     trigger: Trigger | None = None
+    backlog: int = 0
+    """The number of `waiting` runs that are webhook deliveries or events delayed by a pause."""
 
     @property
     def zone(self) -> str:
@@ -202,11 +204,11 @@ class ScheduleCalls:
         return tuple(known(Decision, item) for item in answer["items"]), answer["cursor"]
 
     async def pause(self, name: str, *, reason: str = "") -> Schedule:
-        """Let due times pass: each is skipped, with the reason."""
+        """Pause a schedule. Scheduled times are skipped; webhook deliveries and events are stored in a backlog."""
         return _schedule(await self._connection.call("POST", _path(name, "pause"), body={"reason": reason}))
 
     async def resume(self, name: str, *, reason: str = "") -> Schedule:
-        """From the next due time on it starts again."""
+        """Resume a schedule from its next scheduled time, and run its backlog in order."""
         return _schedule(await self._connection.call("POST", _path(name, "resume"), body={"reason": reason}))
 
     async def begin(

@@ -20,7 +20,16 @@ import click
 from cli import exits
 from cli.backfills import backfill_command, backfills
 from cli.crontab_import import import_command
-from cli.due_times import decision_rows, due_rows, last_text, next_text, standing, starts_text, ways_out
+from cli.due_times import (
+    backlog_text,
+    decision_rows,
+    due_rows,
+    last_text,
+    next_text,
+    standing,
+    starts_text,
+    ways_out,
+)
 from cli.files import read_object, tell_warnings
 from cli.held import held_options, run_options
 from cli.hints import again
@@ -379,7 +388,10 @@ def _object(item: DueTime | Decision) -> Mapping[str, Any]:
 @node_option
 @json_option
 def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Let due times pass, or messages wait, until `resume`; what runs goes on."""
+    """Pause a schedule until `resume`. Running executions continue.
+
+    Scheduled times are skipped. Webhook deliveries and events are stored, and messages stay on their server.
+    """
     schedule = ask_about(addresses, lambda client: client.schedules.pause(name, reason=reason))
     text = f"{name} is paused; go on with: thaiyyal-node schedules resume {name}"
     tell(text, schedule.raw, as_json=as_json)
@@ -391,9 +403,9 @@ def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Let a paused schedule start again, from its next due time on."""
+    """Resume a schedule from its next scheduled time, and run its backlog in order."""
     schedule = ask_about(addresses, lambda client: client.schedules.resume(name))
-    text = "; ".join(filter(None, (f"{name} goes on", next_text(schedule.next))))
+    text = "; ".join(filter(None, (f"{name} goes on", backlog_text(schedule), next_text(schedule.next))))
     tell(text, schedule.raw, as_json=as_json)
 
 

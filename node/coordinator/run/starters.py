@@ -32,6 +32,10 @@ class Starters(Rows[K, R]):
         none now."""
         raise NotImplementedError
 
+    def accepted(self, t: Transition, x: Execution, starter: Starter) -> None:
+        """Handle the execution that was created after a successful `claim`. It does not have its turn yet."""
+        raise NotImplementedError
+
     def waits_for(self, state: State, x: Execution, starter: Starter) -> str:
         """What keeps an execution that has its turn from beginning, for people; "": nothing."""
         raise NotImplementedError

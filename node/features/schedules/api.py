@@ -369,7 +369,7 @@ async def get_log(call: Call) -> AnyReply:
     row="schedule_places name",
 )
 async def pause_schedule(call: Call) -> AnyReply:
-    """Let due times pass: each is skipped, with the reason."""
+    """Pause a schedule. Scheduled times are skipped; webhook deliveries and events are stored in a backlog."""
     return await _pause(call, pause=True)
 
 
@@ -385,7 +385,7 @@ async def pause_schedule(call: Call) -> AnyReply:
     row="schedule_places name",
 )
 async def resume_schedule(call: Call) -> AnyReply:
-    """Let due times start again, from the next one on."""
+    """Resume a schedule from its next scheduled time, and run its backlog in order."""
     return await _pause(call, pause=False)
 
 

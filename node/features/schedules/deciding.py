@@ -22,12 +22,14 @@ from node.coordinator.run.starters import Starters
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import Recorded, Refused
 from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.members import Paused
 from node.coordinator.state.slots import TURN
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Execution, Gate, State
 from node.coordinator.state.tables import PackedRows, Table, encode
 from node.coordinator.state.workflows import draw_of, resolve
+from node.features.schedules.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog
 from node.features.schedules.rows import (
     BACKFILLS,
     DELIVERIES,
@@ -59,6 +61,8 @@ from workflow import codec
 from workflow.messages import StepError
 from workflow.versions.calls import Call
 
+PAUSED_PREFIX: Final = "paused by "
+"""Every refusal that is caused by a pause starts with this text, also on a leader of release 0.22.0."""
 _TOOK_KEPT: Final = 5
 _decode_claim: Final = msgspec.msgpack.Decoder(Claim).decode
 
@@ -186,9 +190,17 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
             return Refused("conflict", "another decision about this due time came first")
         if starter.batch and (batch is None or batch.status != "running"):
             return Refused("conflict", f"the backfill {starter.batch} does not go on")
-        in_way = full or _in_the_way(t, start, starter)
-        if place.paused is not None and not claim.by:
+        is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
+        if is_delivery and starter.on_full != "queue" and (place.paused or backlog_of(t.state, key)):
+            starter = replace(starter, on_full="queue")  # An overlap that a pause has caused drops nothing.
+        if place.paused is None or claim.by:
+            in_way = full or _in_the_way(t, start, starter)
+        elif not is_delivery:
             in_way = paused_text(place.paused)
+        elif _in_the_way(t, start, starter) or is_too_large(t.state, key):
+            return Refused("overloaded", paused_text(place.paused), limit="schedules.waiting_max")
+        else:
+            in_way = ""
         if in_way and claim.by:
             return Refused("conflict", in_way)
         if in_way and claim.before is None and starter.on_full != "reject" and place.paused is None:
@@ -227,6 +239,11 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
             return Refused("skipped", in_way)
         return replace(starter, line=place.number, delivery=claim.delivery)
 
+    def accepted(self, t: Transition, x: Execution, starter: Starter) -> None:
+        """See Starters."""
+        if PLACES.of(t.state)[x.tenant, starter.name].paused is not None:
+            add_to_backlog(t, x)
+
     def waits_for(self, state: State, x: Execution, starter: Starter) -> str:
         """See Starters."""
         if starter.batch:
@@ -248,6 +265,8 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
             waits = self.waits_for(t.state, x, starter) if x.gate == Gate.AFTER else "it waits for its turn"
             if x.gate == Gate.BUDGET:
                 waits = "a budget holds it"
+            elif starter.is_backlog and x.paused is not None:
+                waits = "it is paused"
             reason = f"it has not begun by {time_text(starter.late)}: {waits}"
         tell(t, (x.tenant, starter.name), starter.time, "late", reason, x.id)
 
@@ -294,7 +313,7 @@ SCHEDULES: Final = Table("schedules", "tenant TEXT, name TEXT, row BLOB", Schedu
 
 def paused_text(paused: Paused) -> str:
     """Why nothing starts."""
-    return f"paused by {paused.by}" + (f": {paused.reason}" if paused.reason else "")
+    return PAUSED_PREFIX + paused.by + (f": {paused.reason}" if paused.reason else "")
 
 
 def _in_the_way(t: Transition, start: Start, starter: Starter) -> str:
@@ -428,8 +447,20 @@ def put_place(t: Transition, key: Key, place: Place) -> None:
         if place.start:
             t.fx.timers.append(timer_of(key, place.start))
     places[key] = place
-    if before is not None and before.paused != place.paused and key in TRIGGERS.of(t.state):
+    if before is not None and before.paused != place.paused:
+        _pause_changed(t, key, is_paused=place.paused is not None)
+
+
+def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
+    """Stop or restart the processing of messages, deliveries and events."""
+    if key in TRIGGERS.of(t.state):
         TRIGGERS.of(t.state).tell()
+    schedule = SCHEDULES.of(t.state)[key]
+    if not is_paused:
+        release_backlog(t, key)
+    elif (schedule.hook or schedule.event) and t.state.level >= LEVEL_0_23:
+        for x in t.state.runs_of(NAME, *key).values():
+            add_to_backlog(t, x)
 
 
 def moved_on(place: Place, moved: Moved | None) -> Place:

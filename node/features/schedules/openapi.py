@@ -89,6 +89,11 @@ SCHEMAS: Final[dict[str, Json]] = {
             "failures": {**COUNT, "description": "Runs that failed since one completed."},
             "running": {"type": "array", "items": TEXT},
             "waiting": {**COUNT, "description": "Runs that wait for their turn, or for others."},
+            "backlog": {
+                **COUNT,
+                "description": "Webhook deliveries and events that a pause has delayed and that have not started. "
+                "`waiting` includes them.",
+            },
             "at_risk": {**TEXT, "description": "Why a run may end too late."},
             "trigger": ref("Trigger"),
             "address": {

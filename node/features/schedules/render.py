@@ -41,6 +41,7 @@ def schedule_object(view: ScheduleView) -> dict[str, Any]:
         "failures": view.failures,
         "running": view.running,
         "waiting": view.waiting,
+        "backlog": view.backlog,
         "at_risk": view.at_risk,
     } | ({} if view.trigger is None else {"trigger": _trigger_object(view.trigger)})
 

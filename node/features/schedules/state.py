@@ -15,6 +15,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.members import Paused
 from node.coordinator.state.refusal import Refusal
+from node.features.schedules.backlog import release_backlog
 from node.features.schedules.deciding import (
     SCHEDULES,
     add_line,
@@ -181,6 +182,7 @@ class DeleteSchedule(Command, frozen=True, tag=122):
         put_trigger(t, key, None)
         del schedules[key]
         if has_messages:
+            release_backlog(t, key)  # The schedule may have been a webhook before it became a trigger.
             let_go_on(t, key)
 
     def told(self) -> Told:

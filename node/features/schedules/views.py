@@ -13,6 +13,7 @@ from node.coordinator.leader.rights import workflow_of
 from node.coordinator.state.members import Paused
 from node.coordinator.state.state import Execution, Gate
 from node.errors import NotFound
+from node.features.schedules.backlog import backlog_of
 from node.features.schedules.deciding import SCHEDULES
 from node.features.schedules.looking import outlook_of
 from node.features.schedules.plan import Outlook
@@ -61,6 +62,7 @@ class ScheduleView(Struct, frozen=True, array_like=True):
         None  # of its address, for those who may write it: it is all that one needs to start a run
     )
     trigger: TriggerView | None = None
+    backlog: int = 0  # The number of waiting runs that a pause has delayed.
 
 
 class CalendarView(Struct, frozen=True, array_like=True):
@@ -123,6 +125,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_whole: bool =
         and leader.rights.may_start(schedule.workflow)
         else None,
         trigger_view(leader, key, is_whole=is_whole),
+        sum(x.gate != Gate.OPEN for x in backlog_of(leader.state, key)),
     )
 
 

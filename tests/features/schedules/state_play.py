@@ -301,8 +301,11 @@ class Play:
                 assert waits or self.is_among_missed(x, x.starter), f"{x.id} waits for what has happened"
             elif x.gate == Gate.OPEN and gates.get(x.id, Gate.TURN) != Gate.OPEN:
                 assert not waits, f"{x.id} has begun before {waits}"
-            elif x.gate == Gate.TURN:
-                first = state.executions[state.slots.in_line((TENANT, x.starter.key))[0][-1]]
+            elif x.paused is not None and x.paused.by != "ann":
+                assert PLACES.of(state)[TENANT, x.starter.name].paused, f"{x.id} was not resumed"
+            elif x.gate == Gate.TURN and x.paused is None:
+                queue = [state.executions[each[-1]] for each in state.slots.in_line((TENANT, x.starter.key))]
+                first = next(each for each in queue if each.paused is None)
                 held = state.slots.held((TENANT, x.starter.key))
                 assert first.starter is not None
                 assert held >= first.starter.most, f"{first.id} waits for its turn, and {held} have it"
@@ -593,6 +596,11 @@ class Play:
     def work_off(self) -> None:
         while working := [x for x in self.state.executions.values() if x.attempts]:
             self.end(working[0], well=True)
+        for key in {
+            (TENANT, x.starter.name) for x in self.state.executions.values() if x.starter and x.paused
+        }:
+            self.ask(q.PauseSchedule(*key, False))
+            self.work_off()
 
 
 def is_covered(time: float, starter: Starter) -> bool:

@@ -364,16 +364,35 @@ def test_inputs_that_do_not_fit_are_refused_and_can_be_taken_once_they_do(cluste
     assert result(cluster, run["id"]) == 7
 
 
-def test_a_paused_hook_takes_what_it_is_sent_and_starts_nothing(cluster: Cluster) -> None:
+def test_a_paused_webhook_stores_each_delivery_once_and_runs_it_after_resume(cluster: Cluster) -> None:
     to = hook(cluster)
-    ask(cluster, "POST", f"/v1/schedules/{to.name}/pause", {"reason": "freeze"})
-    answer = send(to.url, b'{"a":1}', {"Content-Type": "application/json"})
-    assert (answer.status, answer.json()["execution_id"]) == (202, None)
-    [line] = log_of(cluster, to)
-    assert (line["what"], line["delivery"]) == ("skipped", answer.json()["delivery"])
-    assert "freeze" in line["reason"]
-    run = ask(cluster, "POST", f"/v1/schedules/{to.name}/run", {"delivery": line["delivery"]})
-    assert result(cluster, run["id"]) == {"a": 1}
+    path = f"/v1/schedules/{to.name}"
+    ask(cluster, "POST", f"{path}/pause", {"reason": "freeze"})
+    bodies = [{"a": 1}, {"a": "x" * 100_000}, {"a": 1}]
+    answers = [
+        send(to.url, json.dumps(body).encode(), {"Content-Type": "application/json", "Idempotency-Key": key})
+        for body, key in zip(bodies, "aba", strict=True)
+    ]
+    assert [(each.status, each.json()["repeated"]) for each in answers] == [
+        (202, False),
+        (202, False),
+        (202, True),
+    ]
+    ids = [each.json()["execution_id"] for each in answers]
+    assert [line["execution_id"] for line in log_of(cluster, to)] == ids[:2]
+    assert ask(cluster, "GET", f"/v1/executions/{ids[0]}")["status"] == "paused"
+    assert ask(cluster, "GET", path)["backlog"] == 2
+    ask(cluster, "POST", f"{path}/resume", {})
+    assert [result(cluster, id) for id in ids] == bodies
+    assert ask(cluster, "GET", path)["backlog"] == 0
+
+
+def test_a_paused_webhook_that_responds_with_the_result_asks_for_a_retry(cluster: Cluster) -> None:
+    to = hook(cluster, "text", answer=True)
+    ask(cluster, "POST", f"/v1/schedules/{to.name}/pause", {})
+    answer = send(to.url, b"{}")
+    assert (answer.status, answer.headers["Retry-After"]) == (503, "60")
+    assert [line["what"] for line in log_of(cluster, to)] == ["refused"]
 
 
 def test_who_cannot_wait_for_the_result_is_taken_nevertheless(cluster: Cluster) -> None:

@@ -121,6 +121,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
         is_plain = program.gate is None and program.pace is None and starter is None and self.row is None
         t.begin_recording(x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.held))
         t.begin(x, program, passes_budgets=self.passes_budgets)
+        if starter is not None:
+            starters_of(state, starter).accepted(t, x, starter)
         return Accepted(x.id, x)
 
     def told(self) -> Told:

@@ -42,6 +42,7 @@ class HookView(Struct, frozen=True, array_like=True):
     since: float
     now: float
     is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
+    is_paused: bool = False
 
 
 def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
@@ -64,15 +65,16 @@ class GetHook(Question[HookView], frozen=True, tag=9):
         schedule = schedule_of(leader, key)
         if not schedule.hook:
             raise NotFound(f"{self.name!r} has no hook")
-        since = PLACES.of(leader.state)[key].since
+        place = PLACES.of(leader.state)[key]
         now = leader.judged_wall()
         return HookView(
             schedule.definition,
             schedule.inputs or None,
             schedule.hook,
-            since,
+            place.since,
             now,
             _starts_marked(leader, *key),
+            place.paused is not None,
         )
 
 

@@ -37,7 +37,17 @@ from node.caller import Caller, set_caller
 from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
 from node.coordinator.leader.waits import LIMIT as CLIENTS_WAITING
-from node.errors import Conflict, NotFound, Overloaded, Problem, RequestInvalid, ThaiyyalError, TooLarge
+from node.errors import (
+    Conflict,
+    NotFound,
+    Overloaded,
+    Problem,
+    RequestInvalid,
+    ThaiyyalError,
+    TooLarge,
+    Unavailable,
+)
+from node.features.schedules.deciding import PAUSED_PREFIX
 from node.features.schedules.definition import INPUTS_BYTES_MAX, definition_of, secret_names
 from node.features.schedules.deliveries.questions import FindByEvent, GetHook, HookView, KeepDelivery, Started
 from node.features.schedules.rows import Claim
@@ -62,6 +72,31 @@ KEPT_OF_BYTES_MAX: Final = 2 * INPUTS_BYTES_MAX
 """Of a longer body nothing is kept: JSON with its spaces is about so much longer than the value."""
 REFUSED_PER_S_MAX: Final = 1.0
 """Refused deliveries of one schedule that are kept: each is an entry of the log."""
+PAUSED_RETRY_S: Final = 60
+"""The `Retry-After` of a paused schedule. Only a person can resume it, so an immediate retry is pointless."""
+
+
+def _paused_error(why: str) -> ApiError:
+    """Return the 503 of a paused schedule. The sender does not learn who paused it, or for what reason."""
+    return ApiError(
+        "unavailable",
+        f"the schedule is paused, and {why}",
+        headers={"Retry-After": str(PAUSED_RETRY_S)},
+        what_to_do="Send it again after an operator has run `thaiyyal-node schedules resume NAME`.",
+    )
+
+
+def _check_stored(answer: ExecutionView | ThaiyyalError) -> None:
+    """Raise an error with status 503 if a paused schedule did not store a delivery or event."""
+    if not isinstance(answer, Conflict | Overloaded) or not answer.message.startswith(PAUSED_PREFIX):
+        return
+    if isinstance(answer, Overloaded):
+        raise _paused_error("its backlog is full")
+    # Below feature level 20, the leader skips the delivery and logs that. An ApiError would be logged a second time.
+    text = (
+        "the schedule is paused, and cannot store a backlog until all nodes are upgraded; send it again later"
+    )
+    raise Unavailable(text, retry_after_s=PAUSED_RETRY_S)
 
 
 # ---- events ------------------------------------------------------------------------------------------------------
@@ -115,6 +150,7 @@ async def send_events(call: Call) -> AnyReply:
     """CloudEvents 1.0: binary, structured, or up to 100 in a batch.
 
     Each schedule with a fitting `"when": {"event": …}` starts a run. The same `source` and `id` count once.
+    A paused schedule stores the event and runs it after `resume`. If its backlog is full, the response is 503.
     """
     body = await call.any_body()
     events, found = await _events(call, body)
@@ -148,6 +184,7 @@ async def _start_by_events(call: Call, found: list[tuple[Started, Event]], size:
     answers = [next(started) if isinstance(each, StartRequest) else each for each in requests]
     outcomes = []
     for (one, event), answer in zip(found, answers, strict=True):
+        _check_stored(answer)
         if isinstance(answer, ExecutionView):
             outcome = {"name": one.name, "execution_id": answer.id, "repeated": answer.deduplicated}
         elif _is_repeated(answer):
@@ -224,6 +261,8 @@ async def send_to_hook(call: Call) -> AnyReply:
     """What another system sends to the address of a schedule: JSON, a form, a text or a file.
 
     202 when it is taken, for good; with `"answer": true` the result of the workflow, if that has ended within a minute.
+    A paused schedule stores the delivery and runs it after `resume`. It responds with 503 instead if its backlog is
+    full or if it has `"answer": true`.
     """
     return await _deliver(call)
 
@@ -375,6 +414,9 @@ async def check_secrets(call: Call, when: dict[str, Any]) -> None:
 
 async def _start(call: Call, hook: HookView, sent: Sent, by: Caller) -> AnyReply:
     when = definition_of(hook.definition).body.when
+    if hook.is_paused and when.get("answer"):
+        # Many of these senders repeat a delivery after a 202, without an ID. Each stored copy would run.
+        raise _paused_error("cannot respond with the result of its workflow")
     sealer = await call.node.opening.sealer_for_new(by.tenant)
     id = new_execution_id()
     name, delivery = call.parameters["name"], id[2:]
@@ -400,6 +442,7 @@ async def _start(call: Call, hook: HookView, sent: Sent, by: Caller) -> AnyReply
     if isinstance(answer, Overloaded) and answer.limit == CLIENTS_WAITING:
         wait_s = 0.0  # nobody can wait for the result now, but nothing that was sent is lost
         [answer] = await call.node.engine.start([request])
+    _check_stored(answer)
     if isinstance(answer, Conflict):  # skipped, as the log says; the sender has done its part
         return _taken(delivery, None)
     if _is_repeated(answer):

@@ -7,7 +7,7 @@ import { href } from "../../route"
 import { nameOf } from "../../session"
 import { shortTime, untilThen } from "./days"
 import { OutcomeMark, Reason } from "./marks"
-import { outcomeOf, type Schedule, startedBy, zoneOf } from "./shapes"
+import { outcomeOf, pauseEffect, type Schedule, startedBy, zoneOf } from "./shapes"
 
 /** `children` stand in the place of the next due time. */
 export function Facts({
@@ -28,7 +28,8 @@ export function Facts({
         <p className="note">
           <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
           {paused.reason && `: ${paused.reason}`}.{" "}
-          {schedule.trigger ? "No message is read meanwhile." : "What is due meanwhile is skipped."}
+          {pauseEffect(schedule)}
+          {schedule.backlog > 0 && ` Backlog: ${schedule.backlog}.`}
         </p>
       )}
       {at_risk && (

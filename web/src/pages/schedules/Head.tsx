@@ -8,7 +8,7 @@ import { Form } from "../../parts/Form"
 import { TextArea } from "../../parts/TextArea"
 import { go, href } from "../../route"
 import { If } from "../../session"
-import type { Schedule } from "./shapes"
+import { pauseEffect, type Schedule } from "./shapes"
 
 interface HeadProps {
   schedule: Schedule
@@ -71,6 +71,7 @@ export function Head({ schedule, reload, before, children }: HeadProps) {
           >
             <p>
               Runs under way go on; those that wait for their turn are cancelled.
+              {!trigger && schedule.backlog > 0 && ` This includes its backlog of ${schedule.backlog}.`}
               {trigger?.has_positions && " How far it has read is forgotten."}
             </p>
             <footer>
@@ -101,10 +102,7 @@ function PauseDialog({
   return (
     <Dialog title={`Pause ${name}`} onClose={onClose}>
       <Form work={pause} onDone={onClose}>
-        <p>
-          What runs goes on. {trigger ? "No message is read" : "What is due is skipped"} until somebody
-          resumes it.
-        </p>
+        <p>Running executions continue. {pauseEffect(schedule)}</p>
         <TextArea
           label="Why"
           text={reason}

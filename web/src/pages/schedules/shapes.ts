@@ -59,9 +59,19 @@ export interface Schedule {
   failures: number
   running: string[]
   waiting: number
+  backlog: number // The number of waiting runs that a pause has delayed.
   at_risk: string
   trigger?: Trigger
   address?: string // of its hook, for those who may write it
+}
+
+/** Returns a sentence that says what happens to new work while the schedule is paused. */
+export function pauseEffect({ trigger, definition: { when } }: Schedule): string {
+  if (trigger) return "No messages are read until it is resumed."
+  if (when.answer) return "Deliveries are rejected with status 503 until it is resumed."
+  if (when.hook || when.event)
+    return `${when.hook ? "Deliveries" : "Events"} are stored, and run in order when it is resumed.`
+  return "Scheduled times are skipped until it is resumed."
 }
 
 export interface Backfill {

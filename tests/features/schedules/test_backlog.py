@@ -1,0 +1,168 @@
+"""A paused schedule stores webhook deliveries and events, and runs them in order after it is resumed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.run import commands as c
+from node.coordinator.state.effects import Refused
+from node.coordinator.state.state import Gate
+from node.features.schedules import backlog, deciding
+from node.features.schedules import questions as q
+from node.features.schedules.definition import definition_of
+from node.features.schedules.starting import run_request
+from tests.embedded_node import Tenant
+from tests.features.schedules import state_play
+from tests.features.schedules.conftest import REPORT
+from tests.features.schedules.state_play import NOT_DUE, TENANT, Play
+from tests.features.schedules.test_hooks import send
+from tests.features.schedules.test_state_laws import A, put
+
+
+def receiving(**definition: Any) -> Play:
+    """Return a state with the event schedule `a`, whose backlog has a capacity of three."""
+    play = Play(b"")
+    put(play, "a", when={"event": "a"}, **definition)
+    return play
+
+
+def deliver(play: Play, name: str = "a", *, key: str = "") -> Any:
+    """Send an event. Return the ID of its execution, or the refusal."""
+    [found] = play.ask(q.FindByEvent(TENANT, [(name, "/shop")]))
+    definition = definition_of(found.definition)
+    request = run_request(TENANT, name, definition, b"", time=found.now, since=found.since, claim=NOT_DUE)
+    if key:
+        request = replace(request, starter=replace(request.starter, key=key))
+    answer = play.do(play.start(request))
+    return answer if isinstance(answer, Refused) else answer.id
+
+
+def running(play: Play) -> list[str]:
+    return [x.id for x in play.state.executions.values() if x.gate == Gate.OPEN]
+
+
+def drain(play: Play) -> list[str]:
+    """Complete the runs one at a time, and return their IDs in that order."""
+    order = []
+    while ids := running(play):
+        [id] = ids
+        play.end(play.state.executions[id], well=True)
+        assert play.runs[id] == "completed"
+        order.append(id)
+    return order
+
+
+@pytest.mark.parametrize("on_full", ["queue", "reject", "cancel_oldest"])
+def test_the_backlog_runs_in_order_before_new_deliveries_under_every_overlap_policy(on_full: str) -> None:
+    play = receiving(concurrency={"on_full": on_full})
+    play.ask(q.PauseSchedule(*A, True))
+    stored = [deliver(play) for _ in range(3)]
+    assert deliver(play).code == "overloaded"
+    assert (running(play), play.ask(q.GetSchedule(*A)).backlog) == ([], 3)
+    play.ask(q.PauseSchedule(*A, False))
+    later = deliver(play)
+    assert drain(play) == [*stored, later]
+
+
+def test_the_overlap_policy_applies_again_after_the_backlog_has_ended() -> None:
+    play = receiving(concurrency={"on_full": "reject"})
+    play.ask(q.PauseSchedule(*A, True))
+    deliver(play)
+    play.ask(q.PauseSchedule(*A, False))
+    drain(play)
+    deliver(play)
+    assert deliver(play).code == "skipped"
+
+
+def test_an_automatic_pause_stores_queued_and_new_deliveries() -> None:
+    play = receiving(pause_after=1)
+    failing, queued = deliver(play), deliver(play)
+    play.end(play.state.executions[failing], well=False)
+    new = deliver(play)
+    assert running(play) == []
+    play.ask(q.PauseSchedule(*A, False))
+    assert drain(play) == [queued, new]
+
+
+def test_the_backlog_blocks_neither_a_manual_run_nor_a_shared_key() -> None:
+    play = receiving()
+    put(play, "b", when={"event": "b"})
+    play.ask(q.PauseSchedule(*A, True))
+    deliver(play)
+    deliver(play, key="shared")
+    other = deliver(play, "b", key="shared")
+    assert drain(play) == [other]
+    play.run_now(A, None)
+    assert len(drain(play)) == 1
+    assert play.ask(q.GetSchedule(*A)).backlog == 2
+
+
+def test_resuming_the_schedule_does_not_resume_a_run_that_an_operator_paused() -> None:
+    play = receiving()
+    play.ask(q.PauseSchedule(*A, True))
+    first, second = deliver(play), deliver(play)
+    play.ask(q.PauseSchedule(*A, False))
+    play.ask(q.PauseSchedule(*A, True))
+    play.do(c.Resume(second, "ann", "", "resume"))
+    play.do(c.Pause(second, "ann", "", "pause"))
+    play.ask(q.PauseSchedule(*A, False))
+    assert drain(play) == [first]
+
+
+def test_the_backlog_survives_a_change_of_the_schedule_and_is_cancelled_by_its_deletion() -> None:
+    play = receiving()
+    play.ask(q.PauseSchedule(*A, True))
+    first, second = deliver(play), deliver(play)
+    put(play, "a", when={"cron": "0 0 1 1 *"})
+    assert running(play) == []
+    play.ask(q.PauseSchedule(*A, False))
+    assert drain(play) == [first, second]
+    put(play, "a", when={"event": "a"})
+    play.ask(q.PauseSchedule(*A, True))
+    third = deliver(play)
+    play.ask(q.DeleteSchedule(*A))
+    assert play.runs[third] == "cancelled"
+
+
+def test_below_feature_level_20_the_state_machine_behaves_as_in_the_last_release(monkeypatch: Any) -> None:
+    monkeypatch.setattr(state_play, "LEVEL", 19)
+    play = receiving()
+    queued = [deliver(play), deliver(play)]
+    play.ask(q.PauseSchedule(*A, True))
+    assert deliver(play).code == "skipped"
+    assert drain(play) == queued
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "value", "logged"),
+    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (deciding, "LEVEL_0_23", 1000, "skipped")],
+    ids=["full", "old cluster"],
+)
+def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
+    tenant: Tenant, monkeypatch: Any, module: Any, name: str, value: int, logged: str
+) -> None:
+    tenant.request("POST", "/v1/workflows", {"id": "report", "workflow": REPORT})
+    hook = tenant.request("PUT", "/v1/schedules/h", {"workflow": "report", "when": {"hook": True}})
+    tenant.request("PUT", "/v1/schedules/e", {"workflow": "report", "when": {"event": "paid"}})
+    event = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "/shop", "ce-type": "paid"}
+    event |= {**tenant.headers, "Content-Type": "application/json"}
+    for schedule, path, headers in [
+        ("h", hook["address"], {"Idempotency-Key": "1"}),
+        ("e", "/v1/events", event),
+    ]:
+        tenant.request("POST", f"/v1/schedules/{schedule}/pause", {"reason": "confidential"})
+        with monkeypatch.context() as patch:
+            patch.setattr(module, name, value)
+            answer = send(tenant.address + path, b"{}", headers)
+        assert (answer.status, answer.headers["Retry-After"]) == (503, "60")
+        assert b"confidential" not in answer.body
+        assert send(tenant.address + path, b"{}", headers).status == 202
+        assert tenant.request("GET", f"/v1/schedules/{schedule}")["backlog"] == 1
+    assert [line["what"] for line in tenant.request("GET", "/v1/schedules/h/log")["items"]] == [
+        "started",
+        logged,
+    ]
+    assert "backlog: 1" in tenant.cli("schedules", "show", "h").stderr
