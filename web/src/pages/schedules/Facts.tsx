@@ -27,8 +27,7 @@ export function Facts({
       {paused && (
         <p className="note">
           <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
-          {paused.reason && `: ${paused.reason}`}.{" "}
-          {pauseEffect(schedule)}
+          {paused.reason && `: ${paused.reason}`}. {pauseEffect(schedule)}
           {schedule.backlog > 0 && ` Backlog: ${schedule.backlog}.`}
         </p>
       )}

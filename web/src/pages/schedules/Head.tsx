@@ -85,7 +85,7 @@ export function Head({ schedule, reload, before, children }: HeadProps) {
 }
 
 function PauseDialog({
-  schedule: { name, trigger },
+  schedule,
   reload,
   onClose,
 }: {
@@ -93,6 +93,7 @@ function PauseDialog({
   reload: () => void
   onClose: () => void
 }) {
+  const { name, trigger } = schedule
   const [reason, setReason] = useState("")
   const pause = async () => {
     await post(at("schedules", name, "pause"), { reason })
