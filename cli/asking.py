@@ -185,7 +185,7 @@ async def _signalled(client: Client, id: str, choice: str, given: Given) -> tupl
     """The name is that of a signal: for a step that will wait, or for whichever waits for it."""
     execution_id, signal = signal_of(id)
     chosen = {"approved": choice == "approved"} if choice in YES_OR_NO else {"choice": choice}
-    execution = await client.signal(execution_id, signal, {**given.fields({}), **chosen})
+    execution = await client.signal(execution_id, signal, {**given.fields({}), **chosen}, require_path=True)
     return execution, _said(chosen, waits=signal in execution.raw["signal"]["waits"])
 
 

@@ -579,19 +579,40 @@ class Client:
         return execution_of(await self._connection.call("POST", path, body={**fields, "key": key}, key=key))
 
     async def signal(
-        self, execution_id: str, name: str, payload: Any = None, *, key: str | None = None
+        self,
+        execution_id: str,
+        name: str,
+        payload: Any = None,
+        *,
+        key: str | None = None,
+        step: str | None = None,
+        path: Sequence[int] = (),
+        require_path: bool = False,
     ) -> Execution:
         """Hand a value to the step that waits for this signal, now or later. Durable when it returns; `raw["signal"]`
         says whether a step has taken it. An approval takes `{"approved": True}` or False, under this client's login.
 
         Under one `key` an execution takes a signal once; without one each call has a key of its own, so that repeating
         it after a lost connection does no harm.
+
+        `step` and `path` send the signal to one round of a step in a loop, which must be waiting. Pass them, or a
+        `key`, when you decide an approval in a loop. With `require_path`, such an approval refuses a signal without
+        `path` if more than one round can be meant.
         """
-        path = f"/v1/executions/{_segment(execution_id)}/signals/{_segment(name)}"
+        url = f"/v1/executions/{_segment(execution_id)}/signals/{_segment(name)}"
         payload = await sent_ahead(self._connection, payload)
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key}
-        return execution_of(await self._connection.call("POST", path, body=body, key=key))
+        if step or path:
+            body |= {"step": step, "path": list(path)}
+        elif require_path:
+            try:
+                strict = {**body, "require_path": True}
+                return execution_of(await self._connection.call("POST", url, body=strict, key=key))
+            except ApiError as error:  # nodes before version 0.23 reject the field
+                if error.code != "unknown_field":
+                    raise
+        return execution_of(await self._connection.call("POST", url, body=body, key=key))
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Everything that has happened so far."""
@@ -1107,10 +1128,22 @@ class SyncClient:
         return self._wait(self._client.fetch(value))
 
     def signal(
-        self, execution_id: str, name: str, payload: Any = None, *, key: str | None = None
+        self,
+        execution_id: str,
+        name: str,
+        payload: Any = None,
+        *,
+        key: str | None = None,
+        step: str | None = None,
+        path: Sequence[int] = (),
+        require_path: bool = False,
     ) -> Execution:
         """See Client.signal."""
-        return self._wait(self._client.signal(execution_id, name, payload, key=key))
+        return self._wait(
+            self._client.signal(
+                execution_id, name, payload, key=key, step=step, path=path, require_path=require_path
+            )
+        )
 
     def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """See Client.history."""

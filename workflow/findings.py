@@ -20,6 +20,7 @@ from workflow.level2.children import odd_names
 from workflow.level2.fact_findings import odd_facts
 from workflow.level2.findings import (
     addresses,
+    approvals_in_loops,
     failing_keys,
     fields_of_nothing,
     halved_names,
@@ -93,6 +94,7 @@ def findings(plan: Plan) -> list[Problem]:
             *failing_keys(plan),
             *addresses(plan),
             *links(plan),
+            *approvals_in_loops(plan),
             *merges(plan),
             *odd_formats(plan),
             *odd_names(definition),

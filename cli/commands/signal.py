@@ -2,6 +2,9 @@
 
 An approval takes '{"approved": true}' or '{"approved": false}', with a "comment" if you like, under your login;
 one with choices '{"choice": "voucher"}'. The fields of its form stand beside them. `decisions answer` does the same.
+
+An approval in a loop needs --path unless only its first round is waiting, so a repeated command cannot decide the next
+item. `thaiyyal-node why ID` shows the command for each waiting round.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ from __future__ import annotations
 import click
 
 from cli.files import json_value
+from cli.forks import round_option
 from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import note, out_console, print_json, status_text
@@ -24,15 +28,35 @@ ORDER = 80
 @click.argument("name")
 @click.option("--payload", metavar="JSON|@FILE", default="null", help="The value that the step gets.")
 @click.option("--key", metavar="TEXT", help="Under one key the execution takes the signal once.")
+@round_option("The loop iteration that receives the signal. It must be waiting.")
+@click.option(
+    "--step", metavar="STEP", help="The step that receives the signal. With --path, approval:STEP implies it."
+)
 @held_options
 @why_option
 @node_option
 @json_option
 def command(
-    execution_id: str, name: str, payload: str, key: str | None, addresses: list[str], as_json: bool
+    execution_id: str,
+    name: str,
+    payload: str,
+    key: str | None,
+    path: tuple[int, ...] | None,
+    step: str | None,
+    addresses: list[str],
+    as_json: bool,
 ) -> None:
     value = json_value(payload, "--payload")
-    execution = ask(addresses, lambda client: client.signal(execution_id, name, value, key=key))
+    if path and not step:
+        if not name.startswith("approval:"):
+            raise click.UsageError("--path needs --step, unless the signal is named approval:STEP")
+        step = name.removeprefix("approval:")
+    execution = ask(
+        addresses,
+        lambda client: client.signal(
+            execution_id, name, value, key=key, step=step, path=path or (), require_path=True
+        ),
+    )
     if as_json:
         print_json(execution.raw)
         return

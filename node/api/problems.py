@@ -156,6 +156,12 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "No step takes that now",
         "`thaiyyal-node why ID` (`GET /v1/executions/{id}/why`) says what waits.",
     ),
+    "path_required": Kind(
+        409,
+        "The decision must name its round",
+        "Read the request with `thaiyyal-node decisions show ID/STEP@PATH`. Then send the decision with `--path` "
+        "(`step` and `path` in the API).",
+    ),
     "would_write": Kind(
         409,
         "This would change something outside",

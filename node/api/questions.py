@@ -153,8 +153,11 @@ class Signal(Change[ExecutionView], frozen=True, tag=2):
         return None
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        at, require_path = self.at, isinstance(self, SignalTo)
         try:
-            return await leader.signal(self.execution_id, self.name, self.payload, key=self.key, at=self.at)
+            return await leader.signal(
+                self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
+            )
         except Conflict as error:
             if not in_doubt or leader.cluster_level() >= 2:  # then its history has the key
                 raise
@@ -165,12 +168,16 @@ class Signal(Change[ExecutionView], frozen=True, tag=2):
 
 class SignalTo(Signal, frozen=True, tag=8):
     """For one step and loop path alone, which has to wait for it now. It has a tag of its own: a leader of an earlier
-    release would pass over these fields, and hand it to another item."""
+    release would pass over these fields, and hand it to another item.
+
+    From feature level 20 on, `step` may be empty. Any step may then receive the signal, except an approval of which
+    several rounds can be meant.
+    """
 
     step: str = ""
     path: tuple[int, ...] = ()
 
     @property
-    def at(self) -> At:
-        """Where it goes."""
-        return self.step, self.path
+    def at(self) -> At | None:
+        """The step and loop path that receive the signal, if it names them."""
+        return (self.step, self.path) if self.step else None

@@ -66,7 +66,7 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
         Has.STATE: "shared",
         Has.VALUE: "signals",
         Has.TEXT: "signal_ids operations keys trace started_by",
-        Has.NAME: "tenant label",
+        Has.NAME: "tenant label evicted_approvals",
         Has.TAGS: "tags",
     },
     "Body": _SCOPE,

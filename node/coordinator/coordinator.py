@@ -579,14 +579,21 @@ class Coordinator:
         return await self._operating.carry_out(execution_id, operation, key)
 
     async def signal(
-        self, execution_id: str, name: str, payload: bytes, *, key: str | None = None, at: At | None = None
+        self,
+        execution_id: str,
+        name: str,
+        payload: bytes,
+        *,
+        key: str | None = None,
+        at: At | None = None,
+        require_path: bool = False,
     ) -> ExecutionView:
         """See Signalling.send."""
         self._live(execution_id)
         refusal = self._leader.admission.signal(self.replica.state)
         if refusal is not None and self._leader.is_leading:
             raise refusal
-        return await self.signalling.send(execution_id, name, payload, key, at)
+        return await self.signalling.send(execution_id, name, payload, key, at, require_path=require_path)
 
     # ---- figures ----------------------------------------------------------------------------------------------
 

@@ -32,6 +32,8 @@ class Bound(Struct, frozen=True, omit_defaults=True):
     """Whom it was sent to."""
     path: tuple[int, ...] | None = None
     """The name is the id of an approval, and this the loop path of its question. None: the name is a signal's."""
+    round: tuple[str, tuple[int, ...]] | None = None
+    """The step id and loop path that receive the signal, if it belongs to a plain approval in a loop."""
 
     @property
     def subject(self) -> str:

@@ -187,10 +187,11 @@ def _link_of(links: SignalLinks, loaded: LoadedPlan, task: Task) -> MakesLinks:
     """`link(…)` for the steps of one task: a question in a loop is the one of their own item."""
 
     def link(name: str, to: str = "", /) -> str:
-        questions = loaded.questions
-        if questions is None or (question := questions.by_name.get(name)) is None:
+        questions, step = loaded.questions, loaded.plan.segments[task.segment].steps[0]
+        if questions is None:
             return links.address(name, Bound(to))
-        depth = questions.depth(question, loaded.plan.segments[task.segment].steps[0])
-        return links.address(question.id, Bound(to, task.path[:depth]))
+        if (question := questions.by_name.get(name)) is None:
+            return links.address(name, Bound(to, round=questions.round_of(name, step, task.path)))
+        return links.address(question.id, Bound(to, task.path[: questions.depth(question, step)]))
 
     return link

@@ -226,6 +226,18 @@ def _odd_question(path: str, step: StepPlan, has_reminders: bool) -> Iterable[Pr
         yield Problem(f"{path}.needed", text)
 
 
+def approvals_in_loops(plan: Plan) -> Iterable[Problem]:
+    """Warn about approvals whose rounds share a signal name, because a repeated request can decide the next one."""
+    in_loops = {index for segment in plan.segments if segment.scope for index in segment.steps}
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        if step.type == "approval" and step.index in in_loops and not has_template(signal_of(step)):
+            text = (
+                f"the approval {step.id!r} is in a loop, so API callers must send `step` and `path`, or an idempotency "
+                "key, with each decision; otherwise a repeated request can decide the next item"
+            )
+            yield Problem(f"nodes[{step.step.index}]", text)
+
+
 def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Iterable[Problem]:
     """Its first input counts if it is an array; that of an array step is an object, which has one."""
     source, data = step.sources[0][0], step.step.data

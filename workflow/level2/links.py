@@ -32,6 +32,11 @@ class LinkedQuestions:
         linked = [step for step in waiting if has_link(step)]
         self.by_name = {step.id: step for step in linked if step.id not in signals}
         self.by_name |= {name: step for step in linked if signals[name := str(signal_of(step))] == 1}
+        self._approvals = {
+            name: step
+            for step in waiting
+            if step.type == "approval" and signals[name := str(signal_of(step))] == 1
+        }
         self._body_of = {step: segment.scope for segment in plan.segments for step in segment.steps}
         self._around = {segment.body: segment.scope for segment in plan.segments if segment.body is not None}
 
@@ -45,6 +50,19 @@ class LinkedQuestions:
                 f"{question.id!r} asks once for each item of a loop: make its link in that loop, for the item"
             )
         return len(asked)
+
+    def round_of(self, signal: str, step: int, path: tuple[int, ...]) -> tuple[str, tuple[int, ...]] | None:
+        """Return the id and loop path of the approval that a link to `signal` decides, if `step` creates it at `path`.
+
+        The result is None unless the approval is in a loop that also contains `step`.
+        """
+        approval = self._approvals.get(signal)
+        if approval is None:
+            return None
+        loops = self._loops(approval.index)
+        return (
+            (approval.id, path[: len(loops)]) if loops and self._loops(step)[: len(loops)] == loops else None
+        )
 
     def _loops(self, step: int) -> list[int]:
         bodies, body = [], self._body_of[step]

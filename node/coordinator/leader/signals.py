@@ -10,6 +10,7 @@ Part of the coordinator, in a file of its own: it uses the coordinator's parts.
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
@@ -21,7 +22,7 @@ from node.coordinator.leader.answers import as_result, check_answer
 from node.coordinator.leader.marking import entry_of
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
-from node.coordinator.run.counting import IN_CLEAR, Objection, is_spare, objection
+from node.coordinator.run.counting import IN_CLEAR, Objection, is_spare, objection, why_not_buffered
 from node.coordinator.run.decisions import (
     APPROVAL,
     Awaited,
@@ -29,6 +30,7 @@ from node.coordinator.run.decisions import (
     asked_in,
     awaited_in,
     awaited_now,
+    has_ended_round,
     holds,
     listed,
     login_of,
@@ -137,15 +139,24 @@ class Signalling:
     # ---- signals ----------------------------------------------------------------------------------------------
 
     async def send(
-        self, id: str, name: str, payload: bytes, key: str | None, at: At | None = None
+        self,
+        id: str,
+        name: str,
+        payload: bytes,
+        key: str | None,
+        at: At | None = None,
+        *,
+        require_path: bool = False,
     ) -> ExecutionView:
         """Hand an encoded value to the step that waits for `name`; durable when it returns, kept until a step waits. A
         repetition under the same key changes nothing. `at`: it is for this step and loop path alone, and not kept.
+        With `require_path` and no `at`, an approval in a loop accepts the signal only if a single round can be meant.
 
         Raises NotFound; Conflict when the execution has ended or is ending; Overloaded; RequestInvalid when no step
         will wait for it, and when it is to decide an approval and does not, or may not."""
         refusal: ThaiyyalError = Conflict(f"what waits for signal {name} changes all the time: send it again")
         is_current = False
+        rounds: Collection[At] | None = () if require_path and at is None else None
         for _ in range(TRIES_MAX):
             x = self._c._live(id)
             if x is not None and key is not None and key in (x.signal_ids or {}):
@@ -154,7 +165,8 @@ class Signalling:
                 if x is None:
                     return await self._late(id, key)
                 migrations = times_migrated(x)
-                judged = await self._judged(x, name, payload, at)
+                waiting = self._waiting_rounds(x, name)
+                judged = await self._judged(x, name, payload, at, rounds)
             except (NotFound, Conflict, RequestInvalid):
                 if is_current:
                     raise
@@ -167,9 +179,15 @@ class Signalling:
                 x = await self._c.propose(command, size=len(judged.payload) + len(name) + len(by))
             except Conflict as error:
                 refusal = error
+                if rounds is None:  # the next try must not reach a round that began after the signal arrived
+                    rounds = waiting
                 continue
             return self._told(x, name)
         raise refusal
+
+    def _waiting_rounds(self, x: Execution, name: str) -> set[At]:
+        program = self._c.replica.state.definitions[x.plan].program
+        return {_round_of(program, scope, attempt) for scope, attempt in waiting_for(x, name)}
 
     def _told(self, x: Execution, name: str) -> ExecutionView:
         """The execution, and what has become of a signal that it has."""
@@ -183,8 +201,13 @@ class Signalling:
             return replace(view_of(x, plan, nobody_runs), signal=SignalView(True, []))
         raise Conflict(f"execution {id} is {x.status}, and takes no more signals")
 
-    async def _judged(self, x: Execution, name: str, payload: bytes, at: At | None) -> _Judged:
-        """Raises RequestInvalid with what would be taken."""
+    async def _judged(
+        self, x: Execution, name: str, payload: bytes, at: At | None, rounds: Collection[At] | None
+    ) -> _Judged:
+        """Validate a signal and choose its receiver. Raises RequestInvalid, which says what would be accepted.
+
+        If several rounds of an approval can be meant, only one of `rounds` accepts the signal. None allows any round.
+        """
         state = self._c.replica.state
         program = state.definitions[x.plan].program
         has_level = state.level >= 2
@@ -208,6 +231,8 @@ class Signalling:
                 step = at[0] + "".join(f"[{index}]" for index in at[1])
                 text = f"step {step} of execution {x.id} does not wait for signal {name} now"
                 raise RequestInvalid(text, code="not_waiting", status=409)
+        elif now and rounds is not None:
+            now = _unambiguous(x, program, name, now, rounds)
         named = {each.segment: each for each in awaited if each.may_be(name)}
         later = [each for each in named.values() if may_come(x, program, each.segment)]
         if not now and not later:
@@ -226,7 +251,11 @@ class Signalling:
                 _check_early(each, name)
             if each.deciders is not None:
                 self._check_counts(x, name, each.deciders, each.approvers or (), None)
-        if is_spare(x, program, name, [each.segment for each in later], who_asks()[0]):
+        upcoming = [each.segment for each in later]
+        if problem := why_not_buffered(x, program, name, upcoming, who_asks()[0]):
+            text = f"signal {name} was not accepted: {problem}. Decide a round while it waits, and send its `path`"
+            raise RequestInvalid(text, code="not_waiting", status=409)
+        if is_spare(x, program, name, upcoming, who_asks()[0]):
             raise Conflict(f"{who_asks()[0]} has decided {name} already, and it waits for no second time")
         return _Judged(decision, None, segments)
 
@@ -521,6 +550,41 @@ class Signalling:
         return await (
             self._sealed_in_part(x, decision, marks) if in_part or marks else self._sealed(x, decision)
         )
+
+
+def _round_of(program: Program, scope: Scope, attempt: Attempt) -> At:
+    return program.plan.step_ids[program.segments[attempt.segment].steps[0]], scope.path
+
+
+def _unambiguous(
+    x: Execution,
+    program: Program,
+    name: str,
+    waiting: Sequence[tuple[Scope, Attempt]],
+    rounds: Collection[At],
+) -> list[tuple[Scope, Attempt]]:
+    """Return the waiting attempts that may receive a signal without a path. Raises RequestInvalid if there are none.
+
+    An approval in a loop qualifies if the round is in `rounds`, or if no other round has waited for this signal.
+    """
+    ambiguous = {
+        segment
+        for segment, count in Counter(attempt.segment for _, attempt in waiting).items()
+        if program.scope_of[segment]
+        and program.plan.step_types[program.segments[segment].steps[0]] == APPROVAL
+        and (count > 1 or has_ended_round(x, program, segment, name))
+    }
+    found = [
+        each for each in waiting if each[1].segment not in ambiguous or _round_of(program, *each) in rounds
+    ]
+    if found:
+        return found
+    places = [_round_of(program, *each) for each in waiting]
+    shown = listed([f"step {step} at path {','.join(map(str, path))}" for step, path in places])
+    text = (
+        f"signal {name} was not accepted, because it does not name a round of the loop. Waiting now: {shown}"
+    )
+    raise RequestInvalid(text, code="path_required", status=409)
 
 
 def _comes_by_link(each: Awaited, name: str) -> bool:

@@ -265,7 +265,7 @@ def _of_attempt(
         text = f"a timer until {moment(attempt.due)} ({clock}), in {_span(attempt.due - view.now)}"
         return reason("timer", text, since=since, until=until)
     if stage == Stage.SIGNAL:
-        return _of_signal(x, program, attempt, view, reason)
+        return _of_signal(x, program, scope, attempt, view, reason)
     if stage == Stage.BACKOFF:
         attempts = program.retries[attempt.segment].max_attempts
         failure = _failure_of(x, scope, attempt)
@@ -312,17 +312,26 @@ def _of_attempt(
 
 
 def _of_signal(
-    x: Execution, program: Program, attempt: Attempt, view: LeaderView, reason: Callable[..., Reason]
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    view: LeaderView,
+    reason: Callable[..., Reason],
 ) -> Reason:
     """It waits for a signal; an approval for a decision."""
     since = attempt.since
     limit = f"; at {moment(attempt.due)} the wait ends without it" if attempt.due else ""
     detail: dict[str, object] = {"signal": attempt.name}
-    payload, who = "JSON", ""
+    payload, who, target = "JSON", "", ""
     if program.plan.step_types[program.segments[attempt.segment].steps[0]] == APPROVAL:
         approvers = detail["approvers"] = view.approvers(x, attempt)
         each = view.awaited_by(x, attempt)
         payload = shlex.quote(example_of(each.asks) if each and each.asks else '{"approved": true}')
+        if scope.path:
+            step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
+            target = "" if attempt.name == f"approval:{step}" else f"--step {shlex.quote(step)} "
+            target += f"--path {','.join(map(str, scope.path))} "
         who = f"; it is decided by {listed(approvers)}" if approvers else ""
         deciders = deciders_of(program, attempt)
         if deciders is not None:
@@ -340,7 +349,7 @@ def _of_signal(
         f"waiting for signal {attempt.name} since {moment(since)} ({_span(view.now - since)}){limit}{who}",
         since=since,
         until=attempt.due or None,
-        to_change=_command(f"signal {x.id}", attempt.name or "", f"--payload {payload}"),
+        to_change=_command(f"signal {x.id}", attempt.name or "", f"{target}--payload {payload}"),
         detail=detail,
     )
 

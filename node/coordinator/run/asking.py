@@ -20,6 +20,7 @@ from node.coordinator.run.values import NIL
 from node.coordinator.state.asked import ENDED, ESCALATED, REMINDED, Asked, Talk
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Body, Execution, Scope
 from node.values.references import ReferenceInvalid, array_of, items_of, object_of
@@ -109,6 +110,7 @@ def close_question(
     if not _is_approval(t, program, attempt):
         return
     if attempt.asked is None and status == ENDED and len(x.closed or ()) >= closed_max:
+        _note_eviction(t, x, program, attempt.segment)
         return  # a long loop is stopped: nothing is to be told of each of its items
     asked, attempt.asked = asked_of(scope, attempt), None
     t.fx.timers_cleared += _timer(x, attempt, asked)
@@ -125,6 +127,7 @@ def close_question(
         forgotten = closed.pop(0)
         size -= forgotten.size
         t.hold(x, -forgotten.size)
+        _note_eviction(t, x, program, forgotten.segment)
     if x.ending or t.is_doomed(x, program, scope):
         return  # whoever ends the scope ends what is in it
     body = program.segments[attempt.segment].body
@@ -133,6 +136,13 @@ def close_question(
         reminder = (x.scopes or {}).get((body or 0, (*scope.path, number)))
         if reminder is not None and reminder.failed is None:
             t.fail_scope(x, program, reminder, _CLOSED)
+
+
+def _note_eviction(t: Transition, x: Execution, program: Program, segment: int) -> None:
+    """Record that an approval step had a round which `x.closed` does not hold, for `has_ended_round`."""
+    step, evicted = program.plan.step_ids[program.segments[segment].steps[0]], x.evicted_approvals or []
+    if t.state.level >= LEVEL_0_23 and step not in evicted:
+        x.evicted_approvals = [*evicted, step]
 
 
 def remind(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:

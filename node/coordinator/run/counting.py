@@ -13,11 +13,12 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.run.askers import askers_max
-from node.coordinator.run.decisions import may_come, names_of_login
+from node.coordinator.run.decisions import APPROVAL, has_ended_round, may_come, names_of_login
 from node.coordinator.run.values import NIL
 from node.coordinator.run.votes import votes_of
 from node.coordinator.state.api_tokens import OUTSIDE
 from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Decided, Execution, Scope, scopes_of
 from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
@@ -83,10 +84,38 @@ def is_spare(x: Execution, program: Program, name: str, segments: Sequence[int],
     """Nobody waits for this signal yet: has this person sent one for each approval that may come to?"""
     if any(program.scope_of[each] or not _counts(program, each) for each in segments):
         return False
-    names = names_of_login(by)
-    kept = [_said(payload) for payload in (x.signals or {}).get(name, ())]
-    own = sum(said is not None and not names.isdisjoint(names_of_login(said.by)) for said in kept)
+    own = _votes_of_login((x.signals or {}).get(name, ()), by)
     return own >= sum(may_come(x, program, each) for each in segments)
+
+
+def why_not_buffered(
+    x: Execution, program: Program, name: str, segments: Sequence[int], by: str
+) -> str | None:
+    """Return why a signal must not be buffered for these segments, or None if it may be.
+
+    A decision is buffered only for the first round of an approval. Otherwise, a repeated request would decide a round
+    that its sender has not seen.
+    """
+    for segment in segments:
+        step = program.segments[segment].steps[0]
+        if program.plan.step_types[step] != APPROVAL:
+            continue
+        if has_ended_round(x, program, segment):
+            return f"step {program.plan.step_ids[step]} is past its first round, and its next round is not waiting yet"
+        buffered = (x.signals or {}).get(name)
+        if not buffered or not program.scope_of[segment]:
+            continue
+        deciders = program.plan.deciders.get(step)
+        if deciders is None or deciders.needed == 1 or _votes_of_login(buffered, by):
+            return f"a decision for the first round of step {program.plan.step_ids[step]} is already buffered"
+    return None
+
+
+def _votes_of_login(payloads: Sequence[bytes], by: str) -> int:
+    names = names_of_login(by)
+    return sum(
+        said is not None and not names.isdisjoint(names_of_login(said.by)) for said in map(_said, payloads)
+    )
 
 
 def _counts(program: Program, segment: int) -> bool:
@@ -184,6 +213,8 @@ def count_kept(
     """A step begins to wait: what came for it before counts, as far as it still does. As `count_decision`."""
     deciders = deciders_of(program, attempt)
     kept = (x.signals or {}).get(name, [])
+    if kept and t.state.level >= LEVEL_0_23 and has_ended_round(x, program, attempt.segment, name):
+        return None  # the buffered decisions were sent for an earlier round
     if deciders is None:
         return t.take_signal(x, name) if kept else None
     at = 0

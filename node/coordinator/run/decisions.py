@@ -209,6 +209,18 @@ def awaited_now(x: Execution) -> set[str]:
     }
 
 
+def has_ended_round(x: Execution, program: Program, segment: int, name: str | None = None) -> bool:
+    """Return whether a round of this approval step has ended, by a decision, a timeout or a failure.
+
+    A round is one wait of the step: for one iteration of a loop, or again after a retry. With `name`, only rounds that
+    waited for that signal count. The result is False for any other type of step.
+    """
+    signals = {asked.signal for asked in x.closed or () if asked.segment == segment}
+    if signals:
+        return name is None or name in signals
+    return program.plan.step_ids[program.segments[segment].steps[0]] in (x.evicted_approvals or ())
+
+
 def holds(program: Program, outer: int, segment: int) -> bool:
     """Is a segment inside the loop that this outer one is, however deep?"""
     body = program.scope_of[segment]

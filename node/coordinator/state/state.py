@@ -367,6 +367,9 @@ class Execution(_Run, array_like=True, kw_only=True):
     has_retry_state: bool = False  # False: it started at an earlier level (see run/legacy_retries.py)
     stopped_by_parent: bool = False  # it was cancelled because its parent stopped waiting for it
     ancestors: tuple[Ancestor, ...] | None = None  # can lend their slots to this child; from level 20 on
+    evicted_approvals: list[str] | None = (
+        None  # ids of the approval steps that had a round dropped from `closed`; from feature level 20 on
+    )
 
 
 Scope = Execution | Body

@@ -15,7 +15,7 @@ from node.api.connections import error_reply
 from node.api.entrance import FAILED_LOGINS_PER_S_MAX
 from node.api.openapi.schema import TEXT, Json, object_of, query
 from node.api.problems import ApiError, invalid_value
-from node.api.questions import Signal
+from node.api.questions import Signal, SignalTo
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
@@ -24,6 +24,7 @@ from node.api.server import Call
 from node.caller import LINK, Caller, acting_as, set_caller
 from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.levels import LEVEL_0_23
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
 from node.features.links import answering, pages
 from node.features.links.questions import FindAsker, FindLinked, Linked
@@ -63,7 +64,7 @@ async def show_link(call: Call) -> AnyReply:
             )
             view = await _question(call, bound, bound.path)
             return await answering.show(call, view) if view else answering.not_yet(call)
-        linked = await _linked(call)
+        linked = await _linked(call, bound)
         if linked.takes == "nothing":
             raise _gone()
     except ThaiyyalError as error:
@@ -119,10 +120,11 @@ async def _bound(call: Call) -> Bound:
     return bound
 
 
-async def _linked(call: Call) -> Linked:
+async def _linked(call: Call, bound: Bound) -> Linked:
     """Raises NotFound for an execution that is not kept any more."""
+    path = bound.round[1] if bound.round else None
     with acting_as(None):
-        return await call.ask(FindLinked(call.parameters["id"], call.parameters["signal"]))
+        return await call.ask(FindLinked(call.parameters["id"], call.parameters["signal"], path))
 
 
 def _act_by_link(call: Call, bound: Bound, of: Linked | QuestionView) -> None:
@@ -150,7 +152,7 @@ async def _question(call: Call, bound: Bound, path: tuple[int, ...]) -> Question
 
 
 async def _send(call: Call, bound: Bound) -> None:
-    linked = await _linked(call)
+    linked = await _linked(call, bound)
     id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
     headers, query = header_map(call.request.headers.items()), call.request.rel_url.raw_query_string
     body = await call.any_body()
@@ -167,10 +169,14 @@ async def _send(call: Call, bound: Bound) -> None:
     except (PostedTooMuch, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
     _act_by_link(call, bound, linked)
+    key = f"link/{signal}/{once}"
     try:
-        await call.ask(Signal(id, signal, payload, key=f"link/{signal}/{once}"))
+        if bound.round or call.node.level() >= LEVEL_0_23:
+            await call.ask(SignalTo(id, signal, payload, key, *(bound.round or ("", ()))))
+        else:
+            await call.ask(Signal(id, signal, payload, key))
     except (Conflict, RequestInvalid) as error:
-        raise await _why(call, error, id, signal) from None
+        raise await _why(call, error, bound) from None
 
 
 def _decision(value: Value) -> Value:
@@ -182,16 +188,15 @@ def _decision(value: Value) -> Value:
     return value | {"approved": approved == "true"} if approved in ("true", "false") else value
 
 
-async def _why(call: Call, error: Conflict | RequestInvalid, id: str, signal: str) -> ThaiyyalError:
+async def _why(call: Call, error: Conflict | RequestInvalid, bound: Bound) -> ThaiyyalError:
     """What a stranger may know of a refusal."""
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
     if code == "decision_invalid":
         return ApiError(code, f"this takes a decision: {FORM}")
-    if code not in ("not_an_approver", "not_waiting", "signal_unknown", "conflict"):
+    if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):
         return invalid_value("the body", "cannot be taken")
-    with acting_as(None):
-        takes = (await call.ask(FindLinked(id, signal))).takes
-    if takes == "login" or code == "not_an_approver":
+    takes = (await _linked(call, bound)).takes
+    if takes == "login" or code in ("not_an_approver", "path_required"):
         return ApiError(
             "not_an_approver",
             "somebody decides this who is logged in",

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.cluster.questions import Question
-from node.coordinator.run.decisions import APPROVAL, may_come, may_come_in, waiting_for
+from node.coordinator.run.decisions import APPROVAL, has_ended_round, may_come, may_come_in, waiting_for
 from node.coordinator.state.state import Execution, scope_at
 
 if TYPE_CHECKING:
@@ -31,10 +31,13 @@ class FindLinked(Question[Linked], frozen=True):
     asked_by = "any node"
     execution_id: str
     signal: str
+    path: tuple[int, ...] | None = None  # the loop path, if the link is bound to one round of an approval
 
     async def answer(self, leader: Coordinator) -> Linked:
         x, _ = await leader.live_or_ended(self.execution_id)
-        return Linked(x.tenant, "nothing" if x.status else _takes(leader, x, self.signal), bool(x.key_rows))
+        return Linked(
+            x.tenant, "nothing" if x.status else _takes(leader, x, self.signal, self.path), bool(x.key_rows)
+        )
 
 
 class FindAsker(Question[Linked], frozen=True):
@@ -57,24 +60,42 @@ class FindAsker(Question[Linked], frozen=True):
         return Linked(x.tenant, "decision" if may_ask else "nothing", bool(x.key_rows))
 
 
-def _takes(leader: Coordinator, x: Execution, signal: str) -> Takes:
+def _takes(leader: Coordinator, x: Execution, signal: str, path: tuple[int, ...] | None) -> Takes:
     """By the steps that wait now, else by those that may yet. Whom an approval names in the end, and whether nobody, is
     not known before it waits: until then it is a decision."""
     program = leader.state.definitions[x.plan].program
     awaited = leader.signalling.awaited(x.plan) or ()
     questions = {each.segment for each in awaited if each.asks is not None}  # these have links of their own
     found: list[bool | None] = []  # of each approval whether it takes a login; None: no approval
-    for _, attempt in waiting_for(x, signal):
+
+    def needs_path(segment: int) -> bool:
+        return (
+            path is None and bool(program.scope_of[segment]) and has_ended_round(x, program, segment, signal)
+        )
+
+    def may_wait(segment: int) -> bool:
+        if path is None:
+            return may_come(x, program, segment)
+        scope = scope_at(x, program, segment, path)
+        return scope is not None and not x.ending and may_come_in(scope, program, segment)
+
+    for scope, attempt in waiting_for(x, signal):
+        if path is not None and scope.path != path:
+            continue
         step = program.segments[attempt.segment].steps[0]
         is_approval = program.plan.step_types[step] == APPROVAL
         is_plain = step not in program.plan.deciders and attempt.segment not in questions
-        takes_login = not is_plain or bool(leader.signalling.approvers(x, attempt))
+        takes_login = (
+            not is_plain or needs_path(attempt.segment) or bool(leader.signalling.approvers(x, attempt))
+        )
         found.append(takes_login if is_approval else None)
     if not found:
         found = [
-            bool(each.approvers or each.deciders or each.asks) if each.type == APPROVAL else None
+            bool(each.approvers or each.deciders or each.asks or needs_path(each.segment))
+            if each.type == APPROVAL
+            else None
             for each in awaited
-            if each.may_be(signal) and may_come(x, program, each.segment)
+            if each.may_be(signal) and may_wait(each.segment)
         ]
     if not found:
         return "nothing"

@@ -57,7 +57,7 @@ from node.coordinator.operations import (
     Terminate,
     Why,
 )
-from node.coordinator.state.levels import RECORDING_LEVEL
+from node.coordinator.state.levels import LEVEL_0_23, RECORDING_LEVEL
 from node.errors import Conflict, Problem, ThaiyyalError
 from node.features.steering.questions import Cancel, ExplainExecution, ForecastFork, Operate
 from node.rights.permissions import Permission
@@ -79,12 +79,15 @@ class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent.
-    With `step`, and in a loop `path`, it is for that one alone, which has to wait for it."""
+    With `step`, and in a loop `path`, it is for that one alone, which has to wait for it. To decide an approval in
+    a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the next round. With
+    `require_path`, such an approval refuses a signal without `path` if more than one round can be meant."""
 
     payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
     key: ShortText | None = None
     step: ShortText | None = None
     path: LoopPath = []
+    require_path: bool = False
 
 
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -304,7 +307,8 @@ async def signal(call: Call) -> AnyReply:
     `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide; one
     with choices takes `{"choice": …}`, and the answers to a form stand beside that.
 
-    409 when the execution has ended, 429 when it has too many unread signals.
+    The status is 409 if the execution has ended, or if an approval is past its first round and is not waiting. It is
+    429 if the execution has too many unread signals.
     """
     name = call.parameters["name"]
     if not 0 < len(name) <= signal_chars_max:
@@ -320,7 +324,8 @@ async def signal(call: Call) -> AnyReply:
         return execution_reply(
             await call.ask(SignalTo(id, name, payload, key, fields.step, tuple(fields.path)))
         )
-    return execution_reply(await call.ask(Signal(id, name, payload, key)))
+    signal_type = SignalTo if fields.require_path and call.node.level() >= LEVEL_0_23 else Signal
+    return execution_reply(await call.ask(signal_type(id, name, payload, key)))
 
 
 async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:

@@ -74,15 +74,20 @@ class Links:
             questions = LinkedQuestions(plan)
             question = questions.by_name.get(name)
             if question is None:
-                return self._address(_old_signal(name, old_ids or {}), Bound(to))
+                signal, bounds = _old_signal(name, old_ids or {}), [Bound(to)]
+                if (at := questions.round_of(name, step, path)) is not None:
+                    # Links that were recorded before version 0.23 have no round, so both forms are looked up.
+                    bounds.insert(0, Bound(to, round=((old_ids or {}).get(at[0], at[0]), at[1])))
+                return self._address(signal, *bounds)
             bound = Bound(to, path[: questions.depth(question, step)])
             return self._address((old_ids or {}).get(question.id, question.id), bound)
 
         return link
 
-    def _address(self, name: str, bound: Bound) -> str:
-        made = self._unsigned.address(name, bound)
-        return self._known.get(made[len(NO_BASE) : -_PROOF_CHARS], made)
+    def _address(self, name: str, *bounds: Bound) -> str:
+        made = [self._unsigned.address(name, bound) for bound in bounds]
+        recorded = (self._known.get(url[len(NO_BASE) : -_PROOF_CHARS]) for url in made)
+        return next(filter(None, recorded), made[0])
 
     @cached_property
     def _known(self) -> dict[str, str]:

@@ -323,7 +323,9 @@ def _is_ending(x: Execution) -> bool:
 
 
 def _signals_of(x: Execution) -> dict[str, list[bytes]]:
-    return {name: list(values) for name, values in (x.signals or {}).items()}
+    """Return the buffered signals that a fork inherits. Surplus decisions for a round that has ended are left out."""
+    ended = {asked.signal for asked in x.closed or ()}
+    return {name: list(values) for name, values in (x.signals or {}).items() if name not in ended}
 
 
 def _ports_taken(

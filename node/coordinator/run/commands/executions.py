@@ -6,7 +6,13 @@ from typing import Any, Final
 
 from node.coordinator.run.accounting import account
 from node.coordinator.run.breakpoints import BREAKPOINT_TIMER, end_breakpoint
-from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
+from node.coordinator.run.counting import (
+    decided_bytes,
+    does_not_count,
+    is_spare,
+    needs_more,
+    why_not_buffered,
+)
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.judged import enrol
@@ -18,6 +24,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Accepted, Answer, Refused
 from node.coordinator.state.journal import Entry, Kind, operation_entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
@@ -360,6 +367,10 @@ class Signal(Command, frozen=True, tag=8):
             to = next((each for each in places if place_of(*each) == self.to), None)
         if to is None and not _is_awaited(x, program, self):
             return Refused("conflict", f"what waited for signal {self.name} has gone on meanwhile")
+        if to is None and t.state.level >= LEVEL_0_23:
+            problem = why_not_buffered(x, program, self.name, self.segments or (), self.by)
+            if problem is not None:
+                return Refused("conflict", problem)
         refused = (
             _uncountable(x, program, self, to, limits.signal_bytes_max) if program.plan.deciders else None
         )

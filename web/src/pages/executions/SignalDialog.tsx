@@ -28,7 +28,7 @@ function useSignal(execution: string) {
   return async (name: string, value: Json) => {
     const payload = await sentAhead(value)
     const path = at("executions", execution, "signals", name)
-    const { signal } = await post<Sent>(path, { payload, key: keyOf([name, payload]) })
+    const { signal } = await post<Sent>(path, { payload, key: keyOf([name, payload]), require_path: true })
     if (!signal || signal.taken) return "Sent"
     const waits = signal.waits.length ? `what waits now is ${signal.waits.join(", ")}` : "no step waits now"
     return `No step waits for ${name}: it is kept until one does; ${waits}.`
