@@ -114,13 +114,12 @@ class _ExecutionWrites:
         return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
 
     def children(self) -> list[_Child]:
-        """Return the children that may have something to report, those that may be in doubt first."""
+        """Return the children, those that may be in doubt first. A separate retry can put any other one in doubt."""
         found = [
             _Child(self._x.id, link, self._runs_again(key, link))
             for key, link in self._entries.children.items()
             if self._is_selected is None or self._is_selected(link)
         ]
-        found = [each for each in found if each.is_continued or each.link.may_be_in_doubt]
         return sorted(found, key=lambda each: not each.link.may_be_in_doubt)[: CHILDREN_MAX + 1]
 
     def _in_doubt(self) -> Iterator[WriteView]:

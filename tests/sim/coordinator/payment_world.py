@@ -5,13 +5,15 @@ applies a write but responds with 504 or not at all. These invariants are checke
 
 - No logical write takes effect twice. A logical write is a step in one loop iteration below one root execution.
 - A write that is recorded as done is not sent again.
-- Every write that took effect is recorded as done, or `why` of the root execution shows it as in doubt.
+- Every write that took effect is recorded as done, or `why` shows it as in doubt. The `why` must be that of the root
+  execution, or of a child that the operator has retried separately, because its parent may have given it up.
 - A cancellation does not interrupt a running write.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import json
 import logging
@@ -19,6 +21,9 @@ import random
 import tempfile
 from collections import Counter
 from pathlib import Path
+from unittest import mock
+
+from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.engine import TERMINAL, StartRequest
@@ -125,7 +130,9 @@ class PaymentWorker(SimWorker):
         self.started.add(key)
         try:
             async with asyncio.timeout(task.deadline_s):
-                return await run_segment(plan, task, services)
+                result = await run_segment(plan, task, services)
+            # Real durations would make a seed play out differently each time.
+            return replace(result, timings=dict.fromkeys(result.timings, (0, 1000)))
         except TimeoutError:
             return error_result(StepError("timeout", "the step took too long", None))
         except asyncio.CancelledError:
@@ -143,6 +150,7 @@ class PaymentWorld(World):
         self.service = PaymentService(self.rng, self.require)
         self.recordings = Recordings() if checks_recordings else None
         self.places = {}  # execution ID -> the root execution, then the step and loop path of each ancestor
+        self.retried = set()  # the executions that the operator has retried directly
         self.violations = []
         self.actions = Counter()
         self._compile = functools.cache(language_compiler(LEVEL1))
@@ -259,6 +267,7 @@ class PaymentWorld(World):
         elif view.status == "failed":
             has_effect = (*self.places[id], view.error.node, ()) in self.service.effects
             action = "skip" if has_effect and rng.random() < 0.2 else "retry"
+            self.retried.add(id)
             await engine.operate(id, Skip(view.error.node) if action == "skip" else Retry())
         elif view.status in TERMINAL:
             return
@@ -300,7 +309,7 @@ class PaymentWorld(World):
                 for step in (await engine.get(id, steps=True)).steps:
                     if step.status in ("completed", "skipped") and not step.in_doubt:
                         done.add((id, step.id, step.path))
-                if len(place) == 1:
+                if len(place) == 1 or id in self.retried:
                     writes = (await engine.why(id)).writes
                     in_doubt |= {(each.execution_id, each.step, each.path, each.key) for each in writes}
             for write, (key, *sender) in self.service.effects.items():
@@ -332,6 +341,11 @@ class _Errors(logging.Handler):
         self._world.violations.append(self.format(record))
 
 
+async def _without_thread(function, *arguments):
+    """Virtual time would run ahead of a real thread."""
+    return function(*arguments)
+
+
 def simulate(seed, *, checks_recordings=False):
     """Run and check one seed, and return its world."""
 
@@ -347,12 +361,10 @@ def simulate(seed, *, checks_recordings=False):
         world = PaymentWorld(seed, Path(directory), checks_recordings=checks_recordings)
         errors = _Errors(world)
         logging.getLogger("node.features").addHandler(errors)
+        watching = world.recordings.watching() if world.recordings is not None else contextlib.nullcontext()
         try:
-            if world.recordings is None:
+            with watching, mock.patch.object(asyncio, "to_thread", _without_thread):
                 virtual.run(main(world))
-            else:
-                with world.recordings.watching():
-                    virtual.run(main(world))
         finally:
             logging.getLogger("node.features").removeHandler(errors)
     return world

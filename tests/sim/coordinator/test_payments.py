@@ -13,7 +13,10 @@ from tests.sim.coordinator.payment_mutants import MUTANTS
 from tests.sim.coordinator.payment_world import simulate
 
 SEEDS_PER_TEST = 20
-SEEDS_THAT_FAILED = [122]  # 122: a child waited for the slot of its own parent
+SEEDS_THAT_FAILED = [
+    122,  # A child waited for the slot of its own parent.
+    829,  # `why` of the parent omitted a child that a separate retry had put in doubt.
+]
 VERDICTS = ("took effect under", "was sent again", "neither done nor shown", "interrupted the write")
 
 
@@ -30,6 +33,10 @@ def test_no_write_is_repeated_or_forgotten(block):
 @pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
 def test_a_seed_that_once_failed_passes(seed):
     simulate(seed, checks_recordings=True)
+
+
+def test_a_seed_replays_the_same_run():
+    assert simulate(604).entries == simulate(604).entries
 
 
 @pytest.mark.parametrize("name", MUTANTS)
