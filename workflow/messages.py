@@ -190,6 +190,7 @@ class Spawn(Struct, frozen=True, array_like=True):
     is_bare: bool = (
         False  # items are without their `outer`, which is the item of the loop around; from level 3 on
     )
+    keys: dict[str, list[str]] | None = None  # each item's policy keys, by expression; from level 20 on
 
 
 class Occupied(Struct, frozen=True, array_like=True, gc=False):

@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple
 
 from workflow import resources
 from workflow.durations import DurationInvalid, parse_duration_or_days
+from workflow.level2.grammar import compile_expression
+from workflow.level2.scope import ExpressionError
 from workflow.messages import Concurrency, Fairness, RateLimit, Resources, RetryPolicy, Size, StepPolicy
 from workflow.placing import FIELDS as PLACE_FIELDS
 from workflow.placing import PREFER as PREFER
@@ -32,7 +34,7 @@ IN_A_HOST: Final = (
 )
 """Why they take no `resources`."""
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
-"""What a key sees: it is computed when the execution starts."""
+"""The names that every key can read. A key in a loop body can also read `item`."""
 
 _RETRY_FIELDS = frozenset(
     {"max_attempts", "initial_interval_s", "max_interval_s", "multiplier", "jitter", "non_retryable"}
@@ -138,6 +140,19 @@ def keys_in(policy: StepPolicy | WorkflowPolicy) -> dict[str, str]:
     return {
         f"{name}.key": part.key for name, part in found.items() if part is not None and part.key is not None
     }
+
+
+def uses_item(key: str) -> bool:
+    """Return whether a key expression reads `item`. Such a key is evaluated for each item of the loop."""
+    try:
+        return "item" in key and "item" in compile_expression(key).names
+    except ExpressionError:
+        return False
+
+
+def item_keys_in(policy: StepPolicy | WorkflowPolicy | None) -> dict[str, str]:
+    """Return the key expressions of a policy that read `item`, by their place in the policy."""
+    return {place: key for place, key in keys_in(policy).items() if uses_item(key)} if policy else {}
 
 
 def _flow_part(data: Any, name: str, fields: frozenset[str]) -> Mapping[str, Any]:

@@ -43,6 +43,7 @@ class Has(Enum):
     TEXT = auto()  # somebody's: a person, a host, a key
     NAME = auto()  # the same, unless the definition has it
     TAGS = auto()  # a TEXT by its NAME
+    POLICY_KEYS = auto()  # TEXT values by key expression, which is copied from the definition
     PORT = auto()  # a TEXT, unless it is one
     CODE = auto()  # of an error, or its type
     ERROR = auto()  # its text; a reason
@@ -69,7 +70,7 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
         Has.NAME: "tenant label evicted_approvals",
         Has.TAGS: "tags",
     },
-    "Body": _SCOPE,
+    "Body": {**_SCOPE, Has.POLICY_KEYS: "item_keys"},
     "Attempt": {
         Has.NAME: "name",
         Has.VALUE: "resume heartbeat edited approvers",
@@ -77,8 +78,8 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
         Has.DIGEST: "digest",
         Has.TEXT: "node",
     },
-    "Loop": {Has.ITEM: "items", Has.VALUE: "results carry", Has.DIGEST: "digest"},
-    "Spawn": {Has.ITEM: "items", Has.VALUE: "carry", Has.DIGEST: "digest"},
+    "Loop": {Has.ITEM: "items", Has.VALUE: "results carry", Has.DIGEST: "digest", Has.POLICY_KEYS: "keys"},
+    "Spawn": {Has.ITEM: "items", Has.VALUE: "carry", Has.DIGEST: "digest", Has.POLICY_KEYS: "keys"},
     "Kept": {Has.VALUE: "results outcome", Has.DIGEST: "digest"},
     "Brought": {Has.VALUE: "resume edited"},
     "StepError": {Has.OURS: "node place", Has.CODE: "code type", Has.ERROR: "message", Has.BEGINNING: "item"},
@@ -247,6 +248,9 @@ class Walk:
     def _tags(self, found: dict[str, str], _: Any) -> dict[str, str]:
         return {self._leaves(Has.NAME, name): self._leaves(Has.TEXT, text) for name, text in found.items()}
 
+    def _policy_keys(self, found: dict[str, Any], _: Any) -> dict[str, Any]:
+        return {expression: self._leaves(Has.TEXT, keys) for expression, keys in found.items()}
+
     def _record(self, found: bytes, _: Any) -> bytes:
         return encode_execution(self.walked(decode_execution(found)))
 
@@ -292,6 +296,7 @@ _SPECIAL: Final[dict[Has, Mapper]] = {
     Has.RESULTS: Walk._results,
     Has.RESULT: Walk._result,
     Has.TAGS: Walk._tags,
+    Has.POLICY_KEYS: Walk._policy_keys,
     Has.RECORD: Walk._record,
     Has.USAGE: Walk._usage,
     Has.TOLD: Walk._told,

@@ -31,7 +31,7 @@ from workflow.messages import ControlPlan, StepPolicy
 from workflow.packages.pins import NO_PACKAGES, Packages
 from workflow.placing import PREFERRED, without_place
 from workflow.plan import Plan, compile_plan
-from workflow.policy import WorkflowPolicy
+from workflow.policy import WorkflowPolicy, item_keys_in
 from workflow.regions import REGION
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
@@ -152,6 +152,11 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         Need(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
         for place, policy in policies.items()
         if policy.concurrency is not None and policy.concurrency.scope is not None
+    ]
+    needs += [
+        Need(LEVEL_0_23, f"{place}.{field}", "a policy key reads `item`")
+        for place, policy in policies.items()
+        for field in item_keys_in(policy)
     ]
     return tuple(needs)
 

@@ -3,13 +3,15 @@
 The leader computes those of a start or a fork and sends them along. Those of a child are computed where the log is
 applied, by every replica: an expression sees `inputs`, `tenant` and `execution.id`, no clock and no time zones, whose
 rules are of the packages of each node, and does bounded work.
+
+A key that reads `item` is computed by the runner that starts the loop, because the coordinator cannot read items.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -39,6 +41,33 @@ def keys_of(expressions: Sequence[str], context: bytes | None, tenant: str, exec
     scope = Scope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
     scope.work_left = KEYS_WORK_MAX
     return [_drawn_by(text, inputs) if text[:1] == DRAW else _key_of(text, scope) for text in expressions]
+
+
+def keys_of_items(
+    expressions: Sequence[str], items: Sequence[bytes], inputs: Value, tenant: str, execution_id: str
+) -> dict[str, list[str]]:
+    """Return the key of each of a `Spawn`'s items, by expression. Raises KeyInvalid, which quotes no value."""
+    keys: dict[str, list[str]] = {text: [] for text in expressions}
+    names: dict[str, Value] = {"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}}
+    for index, encoded in enumerate(items):
+        scope = Scope({**names, "item": codec.decode(encoded)["item"]})
+        scope.work_left = KEYS_WORK_MAX
+        for text in expressions:
+            try:
+                keys[text].append(_key_of(text, scope))
+            except KeyInvalid:
+                raise KeyInvalid(
+                    f"policy key {text!r} cannot be computed for item {index}: it must return a string of at most "
+                    f"{KEY_CHARS_MAX} characters, a number or a boolean; use ?? to give it a default"
+                ) from None
+    return keys
+
+
+def masked_item_keys(
+    keys: dict[str, list[str]] | None, mask: Callable[[str, str], str]
+) -> dict[str, list[str]] | None:
+    """Return a `Spawn`'s keys with each one replaced by `mask(expression, key)`."""
+    return keys and {text: [mask(text, key) for key in values] for text, values in keys.items()}
 
 
 def draw_key(path: str, context: bytes | None) -> str:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
-from node.values.policy_keys import KEYS_NEEDED
+from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
 from node.values.sealing import Sealer, Seals
 from node.values.signal_links import SignalLinks
 from node.worker.marking import Marking
@@ -230,7 +230,8 @@ def _redacted_wait(wait: Wait, redactor: Redactor) -> Wait:
 
 def _redacted_spawn(spawn: Spawn, redactor: Redactor) -> Spawn:
     items = [redactor.value(item) for item in spawn.items]
-    return replace(spawn, items=items, carry=spawn.carry and redactor.value(spawn.carry))
+    keys = masked_item_keys(spawn.keys, lambda _, key: redactor.text(key))
+    return replace(spawn, items=items, carry=spawn.carry and redactor.value(spawn.carry), keys=keys)
 
 
 def _redacted_error(error: StepError, redactor: Redactor) -> StepError:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.values.class_keys import ClassKeys, Erased, digests_of, item_row, new_seed
 from node.values.marked import INDEX, Classes, Lock, has_marks, joined, rows_around
 from node.values.marking import MARKS_NEEDED, hidden_keys, marked_inputs
-from node.values.policy_keys import KEYS_NEEDED, keys_or_shared
+from node.values.policy_keys import KEYS_NEEDED, keys_or_shared, masked_item_keys
 from node.values.references import fields_of, items_of, object_of, text_of_element
 from node.values.sealing import UNSEALED, Sealer, Seals
 from node.values.subjects import SubjectInvalid, subjects_in
@@ -26,6 +26,7 @@ from node.worker.messages import TaskKeys
 from node.worker.sealed_results import INPUTS, KEYS, sealed_error, sealed_fields, sealed_wait
 from workflow import codec
 from workflow.classes.reads import Reads, StepFlow
+from workflow.level2.grammar import fields_read_in
 from workflow.messages import (
     Marked,
     Marks,
@@ -336,7 +337,23 @@ class Marking:
             )
         carry = None if spawn.carry is None else sealer.seal(spawn.carry)
         digest = spawn.digest and (self._tenants or sealer).digest(spawn.digest)  # as before it was resealed
-        return replace(spawn, items=items, carry=carry, digest=digest)
+        return replace(spawn, items=items, carry=carry, digest=digest, keys=self._item_keys(spawn, label))
+
+    def _item_keys(self, spawn: Spawn, items: _Label) -> dict[str, list[str]] | None:
+        """Mask the keys that personal data goes into, or all keys if the tenant's values are encrypted."""
+        masked = set()
+        for text in spawn.keys or ():
+            fields = [field for _, field in fields_read_in(text, ("inputs",))]
+            names = frozenset([field.step_id for field in fields if field is not None])
+            inputs = self._read(Reads(None if None in fields else names))
+            if self._tenants is not None or items.classes or inputs.classes:
+                masked.add(text)
+        if not masked:
+            return spawn.keys
+        marker = self._tenants or self._keys.sealer(Lock(b"", ()))
+        return masked_item_keys(
+            spawn.keys, lambda text, key: marker.mark("key", key) if text in masked else key
+        )
 
     def _row_of_item(self, expressions: Sequence[str], encoded: bytes) -> bytes | None:
         """None: it names nobody."""

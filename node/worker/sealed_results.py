@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.values.error_texts import LOOKED_FOR, normal_text
-from node.values.policy_keys import keys_or_shared
+from node.values.policy_keys import keys_or_shared, masked_item_keys
 from node.values.references import fields_of, object_of
 from node.values.sealing import Sealer, Seals
 from workflow import codec
@@ -88,7 +88,10 @@ def sealed_wait(wait: Wait, of: Callable[[str], Seals]) -> Wait:
 def _sealed_spawn(spawn: Spawn, sealer: Sealer) -> Spawn:
     items = [sealed_fields(item, sealer) for item in spawn.items]
     carry = None if spawn.carry is None else sealer.seal(spawn.carry)
-    return replace(spawn, items=items, carry=carry, digest=spawn.digest and sealer.digest(spawn.digest))
+    keys = masked_item_keys(spawn.keys, lambda _, key: sealer.mark("key", key))
+    return replace(
+        spawn, items=items, carry=carry, digest=spawn.digest and sealer.digest(spawn.digest), keys=keys
+    )
 
 
 def sealed_fields(value: bytes, sealer: Seals) -> bytes:

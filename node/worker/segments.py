@@ -8,7 +8,10 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
+from msgspec import structs
+
 from node.values.in_runner import BigValues
+from node.values.policy_keys import KeyInvalid, keys_of_items
 from node.values.signal_links import Bound, SignalLinks
 from node.worker.access import NO_ACCESS, Access
 from node.worker.messages import SegmentKind, SegmentResult, Task
@@ -16,17 +19,19 @@ from node.worker.secret_hints import secret_hints
 from node.worker.user_steps import from_result
 from workflow.classes.reads import StepFlow, flows_of
 from workflow.definition import LoadError
-from workflow.execute import run_segment, run_segment_now
+from workflow.execute import run_segment, run_segment_now, state_of
 from workflow.level2.analytics import asks_tables
 from workflow.level2.http import client_secrets
 from workflow.level2.links import LinkedQuestions
 from workflow.level2.templates import Data
 from workflow.linking import MakesLinks
+from workflow.messages import Spawn, StepError
 from workflow.node_labels import python_name
 from workflow.packages.described import Package
 from workflow.packages.steps import step_types_of
 from workflow.payload import load
 from workflow.plan import Plan, compile_plan
+from workflow.policy import item_keys_in
 from workflow.steps.base import Services, Step
 from workflow.steps.registry import LEVEL1
 
@@ -144,15 +149,14 @@ class Segments:
     def run_now(self, loaded: LoadedPlan, task: Task, access: Access = NO_ACCESS) -> SegmentResult:
         """Run a segment that awaits nothing."""
         services = self._services_for(access, loaded, task)
-        return self._left(
-            run_segment_now(loaded.plan, self._given(task, access), services), loaded, task, access
-        )
+        given = self._given(task, access)
+        return self._left(run_segment_now(loaded.plan, given, services), loaded, given, access)
 
     async def run(self, loaded: LoadedPlan, task: Task, access: Access = NO_ACCESS) -> SegmentResult:
         """Run a segment that may await."""
         services = self._services_for(access, loaded, task)
-        result = await run_segment(loaded.plan, self._given(task, access), services)
-        return self._left(result, loaded, task, access)
+        given = self._given(task, access)
+        return self._left(await run_segment(loaded.plan, given, services), loaded, given, access)
 
     def _services_for(self, access: Access, loaded: LoadedPlan, task: Task) -> Services:
         services = self._services if task.stops is None else replace(self._services, veil=access)
@@ -170,12 +174,31 @@ class Segments:
 
     def _left(self, result: SegmentResult, loaded: LoadedPlan, task: Task, access: Access) -> SegmentResult:
         """The result as it leaves this process."""
+        if result.spawn is not None:
+            result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
         try:
             if access is not NO_ACCESS:
                 result = access.closed(result, loaded.plan.segments[task.segment].policy)
             return result if self._payloads is None else self._payloads.cut(result, access.tenant)
         except Exception as error:
             raise ResultLost(error) from error
+
+
+def _with_item_keys(
+    result: SegmentResult, spawn: Spawn, plan: Plan, task: Task, tenant: str
+) -> SegmentResult:
+    """Add the policy keys that the steps in the loop's body compute from its items. A bad key fails the loop."""
+    body = plan.segments[task.segment].body
+    policies = [segment.policy for segment in plan.segments if segment.scope == body]
+    expressions = sorted({text for policy in policies for text in item_keys_in(policy).values()})
+    if not expressions:
+        return result
+    try:
+        keys = keys_of_items(expressions, spawn.items, state_of(plan, task).inputs, tenant, task.execution_id)
+    except KeyInvalid as problem:
+        error = StepError("expression", str(problem), plan.steps[spawn.step].id, retryable=False)
+        return SegmentResult({}, (), None, {}, error)
+    return structs.replace(result, spawn=structs.replace(spawn, keys=keys))
 
 
 def _client_of(step: Step) -> str:

@@ -8,7 +8,7 @@ from typing import Final
 from workflow.catalogue.entry import Note
 
 _KEY: Final = Note(
-    "Those with the same key count together. An expression of `inputs`, `tenant` and `execution.id`.",
+    "Those with the same key count together. An expression of `inputs`, `tenant`, `execution.id` and a loop's `item`.",
     example="inputs.customer",
 )
 _ON_FULL: Final = Note("What one more does: wait, cancel the oldest execution, or fail.")

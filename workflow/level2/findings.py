@@ -25,7 +25,7 @@ from workflow.level2.templates import Data
 from workflow.level2.types import shape_of
 from workflow.messages import Deciders
 from workflow.plan import Plan, StepPlan
-from workflow.policy import keys_in
+from workflow.policy import keys_in, uses_item
 from workflow.steps.base import Parameters
 
 edges_followed_max: Final = 300_000
@@ -290,7 +290,8 @@ def failing_keys(plan: Plan) -> Iterable[Problem]:
     for owner, expressions in keys:
         for place, text in expressions.items():
             calls = compile_expression(text).calls
-            yield from _failing_calls(f"{owner}policy.{place}", "every start is refused", calls)
+            what = "the loop fails" if uses_item(text) else "every start is refused"
+            yield from _failing_calls(f"{owner}policy.{place}", what, calls)
 
 
 def _failing_calls(path: str, what: str, calls: Iterable[Call]) -> Iterable[Problem]:

@@ -274,11 +274,13 @@ class _Loader:
                 self.problem(f"{path}.{place}", str(error))
                 continue
             hidden = {f"node.{id}" for id in key.nodes} | {f"secrets.{name}" for name in key.secrets}
-            if hidden or not key.names <= KEY_NAMES:
-                other = sorted(hidden | (key.names - KEY_NAMES))[0]
+            if others := hidden | (key.names - KEY_NAMES - {"item"}):
                 message = (
-                    f"sees inputs, tenant and execution only, as it is computed at the start; not {other!r}"
+                    f"a key can read only inputs, tenant, execution and a loop's item; not {min(others)!r}"
                 )
+                self.problem(f"{path}.{place}", message)
+            elif "item" in key.names and isinstance(policy, WorkflowPolicy):
+                message = "a workflow's key cannot read item; move the limit to a step in the loop's body"
                 self.problem(f"{path}.{place}", message)
             if any(call.name == "link" for call in key.calls):
                 self.problem(

@@ -33,7 +33,7 @@ from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, shape_of, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
 from workflow.node_labels import effect_to_cut_by
-from workflow.policy import IN_A_HOST, only_waits
+from workflow.policy import IN_A_HOST, item_keys_in, only_waits
 from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
 from workflow.trials.sampled import ASKED, SAMPLED_TYPES
@@ -145,6 +145,7 @@ class _Compiler:
         self._check_resources()
         self._find_scopes()
         self.fail_if_problems()
+        self._check_item_keys()
         self.guarded = self._find_guards()
         self.references = self._find_references()
         self.fail_if_problems()
@@ -299,6 +300,18 @@ class _Compiler:
             elif shape is not None and shape.guard:
                 self.problem(
                     path, f"{step.type} steps only watch the step that feeds them; give resources to that"
+                )
+
+    def _check_item_keys(self) -> None:
+        for step in self.steps.values():
+            scope = self.scope_of[step.id]
+            if scope and not self._is_reminder(scope):
+                continue
+            for place in item_keys_in(step.policy):
+                self.problem(
+                    f"{self.at(step.id)}.policy.{place}",
+                    f"the key reads item, but {step.id!r} is not in the body of a for_each or while_loop; "
+                    "read inputs instead, or move the step into a loop",
                 )
 
     def _loops_around(self, step_id: str) -> list[str]:

@@ -23,6 +23,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.access import NO_QUOTA
 from node.coordinator.state.effects import Ready
+from node.coordinator.state.slots import key_value
 from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.errors import (
     ThaiyyalError,
@@ -108,8 +109,8 @@ class Dispatching:
         fairness = program.shares[segment]
         if fairness is not None:
             weight = fairness.weight
-            if fairness.key >= 0 and ready.execution.keys is not None:
-                flow = f"{flow}/{ready.execution.keys[fairness.key]}"
+            if (key := key_value(ready.execution, ready.scope, fairness)) is not None:
+                flow = f"{flow}/{key}"
         quota, size = state.access.quotas.get(tenant, NO_QUOTA), size_of(program, ready.attempt)
         claim = Claim(None, tenant) if quota.millicpu_max is not None else None
         if size is not None:

@@ -82,7 +82,7 @@ def _with_room(
     }
     if not found:
         return None
-    give_back_rate(t, x, attempt)
+    give_back_rate(t, x, scope, attempt)
     return list(found), max(found.values())
 
 

@@ -79,22 +79,22 @@ def _reserve(
 ) -> float | str | None:
     try:
         slot = t.state.keyed.reserve(
-            _rate_key(x, rule), rule.burst, rule.window_s, t.now, t.state.limits.keyed
+            _rate_key(x, scope, rule), rule.burst, rule.window_s, t.now, t.state.limits.keyed
         )
     except KeyedFull as error:
         return str(error)
     return slot if slot > t.now else None
 
 
-def give_back_rate(t: Transition, x: Execution, attempt: Attempt) -> None:
+def give_back_rate(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
     """Its step has not begun after all. For an `ask` of `outside`."""
     rule = t.state.definitions[x.plan].program.rates[attempt.segment]
     if rule is not None and attempt.resume is None:
-        t.state.keyed.give_back(_rate_key(x, rule), attempt.since, rule.window_s, t.now)
+        t.state.keyed.give_back(_rate_key(x, scope, rule), attempt.since, rule.window_s, t.now)
 
 
-def _rate_key(x: Execution, rule: RateRule) -> tuple[str, str]:
-    return x.tenant, f"policy:{slot_key(x, SlotRule(rule.key, rule.name, 0, ''))[1]}"
+def _rate_key(x: Execution, scope: Scope, rule: RateRule) -> tuple[str, str]:
+    return x.tenant, f"policy:{slot_key(x, scope, rule)[1]}"
 
 
 def settle_slots(t: Transition) -> None:

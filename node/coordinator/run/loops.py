@@ -116,6 +116,7 @@ def spawn(
         is_summed=too_long is not None or is_summed(scope),
         size=sum(map(len, kept.results)) if t.state.level >= 3 else 0,
         is_bare=spawn.is_bare,
+        keys=spawn.keys,
     )
     t.start_clock(program, attempt)
     if attempt.expires:
@@ -203,6 +204,8 @@ def _advance_loop(
         if begun is None and x.retry_state is not None:
             child.loop_edits = x.retry_state.loop_edits
         child.item, child.is_summed = item_of(loop, index, scope), loop.is_summed
+        if loop.keys:
+            child.item_keys = {text: keys[index] for text, keys in loop.keys.items()}
         if x.scopes is None:
             x.scopes = {}
         x.scopes[(body, path)] = child
@@ -377,6 +380,7 @@ def left_of(program: Program, scope: Body) -> Body:
     if scope.chosen is None and any(program.chooses[s] for s in program.bodies[scope.body].segments):
         scope.phases = bytearray(len(scope.phases))  # begun before feature level 3: nobody noted its branches
     scope.attempts, scope.joins, scope.item, scope.failed = {}, {}, None, None
+    scope.item_keys = None
     return scope
 
 

@@ -232,4 +232,6 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: i
         body = program.segments[attempt.segment].body
         if body is None or body in program.reminders:
             return "the runner reported a loop of a step that has no body"
+        if any(len(keys) != len(result.spawn.items) for keys in (result.spawn.keys or {}).values()):
+            return "the runner reported policy keys that do not match the loop's items"
     return None

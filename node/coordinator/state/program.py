@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from workflow.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
+from workflow.policy import uses_item
 
 _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 
@@ -31,6 +32,7 @@ class SlotRule(NamedTuple):
     most: int
     on_full: str
     scope: str | None = None
+    item_key: str = ""  # the key expression if it reads `item`; `key` is then -1
 
 
 class RateRule(NamedTuple):
@@ -40,6 +42,7 @@ class RateRule(NamedTuple):
     name: str
     burst: int
     window_s: float
+    item_key: str = ""
 
 
 class ShareRule(NamedTuple):
@@ -47,14 +50,21 @@ class ShareRule(NamedTuple):
 
     key: int
     weight: float
+    item_key: str = ""
 
 
 def key_expressions(plan: ControlPlan) -> tuple[str, ...]:
-    """Expressions of policies' keys, each once; an execution has what they give (values/policy_keys.py)."""
+    """Return the distinct key expressions that are evaluated when an execution starts (values/policy_keys.py)."""
     policies = [segment.policy for segment in plan.segments if segment.policy is not None]
     found = [part for p in policies for part in (p.fairness, p.concurrency, p.rate)]
     parts = [part for part in (plan.concurrency, plan.rate, *found) if part is not None]
-    return tuple(dict.fromkeys([part.key for part in parts if part.key is not None]))
+    return tuple(
+        dict.fromkeys([part.key for part in parts if part.key is not None and not uses_item(part.key)])
+    )
+
+
+def _item_key(text: str | None) -> str:
+    return text if text is not None and uses_item(text) else ""
 
 
 class OutEdge(NamedTuple):
@@ -171,7 +181,9 @@ class Program:
         self.awaits: Final = [False] * len(plan.segments)
         """Those that only wait for something outside meanwhile, as far as is known."""
         self.shares: Final = tuple(
-            ShareRule(self._key(p.fairness.key), p.fairness.weight) if p and p.fairness else None
+            ShareRule(self._key(p.fairness.key), p.fairness.weight, _item_key(p.fairness.key))
+            if p and p.fairness
+            else None
             for p in self.policies
         )
         self.slots: Final = tuple(
@@ -186,7 +198,13 @@ class Program:
         )
         self.has_slots: Final = self.gate is not None or any(rule is not None for rule in self.slots)
         self.rates: Final = tuple(
-            RateRule(self._key(p.rate.key), name, p.rate.burst, p.rate.burst / p.rate.per_second)
+            RateRule(
+                self._key(p.rate.key),
+                name,
+                p.rate.burst,
+                p.rate.burst / p.rate.per_second,
+                _item_key(p.rate.key),
+            )
             if p and p.rate
             else None
             for p, name in zip(self.policies, self.last_steps, strict=True)
@@ -275,10 +293,12 @@ class Program:
         return found
 
     def _slot_rule(self, limit: Concurrency, name: str) -> SlotRule:
-        return SlotRule(self._key(limit.key), name, limit.max, limit.on_full, limit.scope)
+        return SlotRule(
+            self._key(limit.key), name, limit.max, limit.on_full, limit.scope, _item_key(limit.key)
+        )
 
     def _key(self, text: str | None) -> int:
-        return -1 if text is None else self.keys.index(text)
+        return -1 if text is None or uses_item(text) else self.keys.index(text)
 
     def segment_of(self, step: int) -> int:
         """The segment that a step is in."""

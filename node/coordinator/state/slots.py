@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from node.coordinator.state.program import Program, RateRule, SlotRule
+from node.coordinator.state.program import Program, RateRule, ShareRule, SlotRule
 from node.coordinator.state.starter import Starter
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import Execution
+    from node.coordinator.state.state import Execution, Scope
 
 SlotKey = tuple[str, str]  # (tenant, key)
 Holder = tuple[int, int, tuple[int, ...], str]
@@ -110,11 +110,23 @@ class Place(NamedTuple):
     on_full: str
 
 
-def slot_key(x: Execution, rule: SlotRule) -> SlotKey:
+def key_value(x: Execution, scope: Scope, rule: SlotRule | RateRule | ShareRule) -> str | None:
+    """Return the value of a step's policy key, or None if the policy has no key.
+
+    Items without a stored key share the empty key. Replays create such items, because they apply no limits.
+    """
+    if rule.item_key:
+        keys: dict[str, str] = getattr(scope, "item_keys", None) or {}  # only a `Body` has them
+        return keys.get(rule.item_key, "")
+    return None if rule.key < 0 or x.keys is None else x.keys[rule.key]
+
+
+def slot_key(x: Execution, scope: Scope, rule: SlotRule | RateRule) -> SlotKey:
     """The key that a step of this execution competes under."""
-    if rule.key < 0 or x.keys is None:
+    key = key_value(x, scope, rule)
+    if key is None:
         return (x.tenant, f"{x.workflow_id}/{rule.name}")
-    return (x.tenant, _scoped(x.keys[rule.key], rule, x.workflow_id, x.plan))
+    return (x.tenant, _scoped(key, rule, x.workflow_id, x.plan))
 
 
 def workflow_name(workflow_id: str, plan: bytes) -> str:
@@ -181,15 +193,15 @@ def _claim_at(
     scope = (x.scopes or {}).get((program.scope_of[segment], path)) if path else x
     attempt = scope.attempts.get(segment) if scope is not None else None
     rule = program.slots[segment]
-    if attempt is None or rule is None:
+    if scope is None or attempt is None or rule is None:
         return None
     if attempt.stage in holding:
-        return slot_key(x, rule), (x.number, segment, path, x.id), None
+        return slot_key(x, scope, rule), (x.number, segment, path, x.id), None
     if attempt.stage != waiting:
         return None
     priority = program.priorities[segment]
     urgent = -(x.priority if priority is None else priority)
-    return slot_key(x, rule), None, (urgent, attempt.since, x.number, segment, path, x.id)
+    return slot_key(x, scope, rule), None, (urgent, attempt.since, x.number, segment, path, x.id)
 
 
 class Forest:

@@ -127,6 +127,21 @@ class Loop(Struct, array_like=True):
     size: int = 0  # bytes of its results
     is_bare: bool = False  # items are without their `outer`
     begun_bytes: int = 0  # of values in `begun`
+    keys: dict[str, list[str]] | None = None  # see `Spawn`; from level 20 on
+
+
+def spawn_of(loop: Loop) -> Spawn:
+    """Return the request that starts this loop again. Its `step` is 0, and the caller replaces it."""
+    return Spawn(
+        0,
+        loop.items,
+        loop.max_concurrency,
+        loop.tolerated_failures,
+        loop.carry,
+        loop.digest,
+        loop.is_bare,
+        loop.keys,
+    )
 
 
 class Kept(Struct, array_like=True):
@@ -270,6 +285,7 @@ class Body(_Run, array_like=True):
     is_summed: bool = False  # its steps leave no entries in the history when all goes well
     brought: dict[int, Brought] | None = None  # by segment; from feature level 15 on
     loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
+    item_keys: dict[str, str] | None = None  # its item's policy keys, by expression; from level 20 on
 
 
 class Parent(Struct, array_like=True, frozen=True):
@@ -766,13 +782,6 @@ def values_of(execution: Execution) -> Iterator[bytes]:
     for asked in execution.closed or ():
         yield from asked.values()
     yield from _values_kept(execution)
-
-
-def spawn_of(loop: Loop) -> Spawn:
-    """Return the request that started a loop's current items. The caller sets `step`."""
-    return Spawn(
-        0, loop.items, loop.max_concurrency, loop.tolerated_failures, loop.carry, loop.digest, loop.is_bare
-    )
 
 
 def spawned(kept: Kept) -> tuple[bytes, ...]:

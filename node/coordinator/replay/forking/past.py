@@ -25,6 +25,7 @@ from node.coordinator.state.state import (
     Scope,
     Stage,
     scopes_of,
+    spawn_of,
     steps_given,
 )
 from node.values.references import items_of
@@ -279,15 +280,7 @@ class Past:
             elif attempt.due != attempt.expires:
                 found = replace(found, left_s=left_s)
         if loop is not None:
-            spawn = Spawn(
-                segment.steps[0],
-                loop.items,
-                loop.max_concurrency,
-                loop.tolerated_failures,
-                loop.carry,
-                loop.digest,
-                loop.is_bare,
-            )
+            spawn = replace(spawn_of(loop), step=segment.steps[0])
             self._note_spawn(place, attempt.items_before, spawn)
             failed, results = set(loop.failed_at or ()), list(loop.results)
             if loop.broken is not None:  # they were not tolerated

@@ -117,4 +117,5 @@ def _limits(program: Program, slot: SlotRule | None, rate: RateRule | None) -> T
         None if rate is None else (name(rate), rate.burst, rate.window_s),
     )
     is_known = not any(_VARIES.search(_QUOTED.sub("", key)) for key in keys)
+    is_known = is_known and not any(rule.item_key for rule in (slot, rate) if rule is not None)
     return found if is_known else Throttle(unknown=(found.slot, found.rate))
