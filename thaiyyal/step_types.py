@@ -106,10 +106,14 @@ class StepContext(Protocol):
 
     @property
     def cancelled(self) -> bool:
-        """True once the execution is being cancelled: a long plain function looks at it and returns early.
+        """True once the execution is being cancelled or the step is being interrupted, so that it can end early.
 
-        A plain function that does not return within the grace period is stopped with its whole runner process;
-        an `async def` function gets `asyncio.CancelledError` instead.
+        A cancellation waits for a write step and stores its result. If the work is incomplete, raise
+        `StepFailed(..., code="cancelled")` instead of returning, so that the step does not count as completed.
+
+        A cancellation interrupts other steps, and `terminate` interrupts all steps. An `async def` function then gets
+        `asyncio.CancelledError`. A plain function that does not return within the grace period is killed with its
+        runner process.
         """
         ...
 

@@ -109,6 +109,10 @@ def _walk(
                 )
             if step.step.data is None and step_type.needs_data:
                 raise StepFailed(f"expected {step_type.data_name}, got <nil>", retryable=False)
+            if step.effect == "write" and services.is_write_cancelled and services.is_write_cancelled():
+                # An earlier step of this task may have seen `ctx.cancelled` and returned an incomplete result.
+                text = "the execution was cancelled before the step started"
+                raise StepFailed(text, code="cancelled", retryable=False, in_doubt=False)
             if step_type.wait is not None and step.index != resumed:
                 suspend = step_type.wait(step.step, inputs, state, services)
                 if suspend is not None:

@@ -171,12 +171,18 @@ class InProcess:
         for key in fx.ends:
             running = self._running.get(key)
             if running is not None:
-                loop.call_later(WRITES_END_S, running.cancel)
+                loop.call_later(WRITES_END_S, self._stop_unless_cancelled, key[0], running)
             else:
                 loop.call_soon(self._withdraw, key)
         if fx.finished and self._execution is not None and self._execution.status and not self._ended.done():
             self._ended.set_result(None)
         loop.call_soon(self._hand_out)
+
+    def _stop_unless_cancelled(self, execution_id: str, write: asyncio.Task[None]) -> None:
+        """Interrupt a write after `WRITES_END_S`, unless its execution is cancelled and waits for it."""
+        x = self._state.executions.get(execution_id)
+        if x is None or x.ending != "cancelled":
+            write.cancel()
 
     def _fire(self, timer: TimerSet) -> None:
         early = timer.due - self._clock.wall()

@@ -196,8 +196,8 @@ class Settings:
     heartbeat_check_s: float = 0.05
     """Minimum interval between checks for attempts that have missed their heartbeat."""
     writes_end_s: float = 5.0
-    """Time that running writes get to finish after their execution or loop item fails; most need less. A write stopped
-    then may have taken effect."""
+    """Time that running writes get to finish after their execution or loop item fails. A write that is then
+    interrupted is in doubt. This limit does not apply to a cancellation."""
     deadline_grace_s: float = 5.0
     """Time that a task may overrun its execution's deadline before the worker stops it, so that the coordinator acts
     first."""

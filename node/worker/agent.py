@@ -104,8 +104,8 @@ class Pool(Protocol):
         """Stop all that may write."""
         ...
 
-    def give_back(self, keys: Sequence[TaskKey]) -> None:
-        """Those of these that have not begun end as Lost, not started."""
+    def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
+        """End the tasks that have not started as Lost. With `cancelled`, the others see `ctx.cancelled`."""
         ...
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
@@ -295,7 +295,7 @@ class WorkerAgent:
                     for key in message.attempts:
                         self._pool.cancel(*key, gently=message.gently)
             case GiveBack() if self._pool is not None:
-                self._pool.give_back(message.attempts)
+                self._pool.give_back(message.attempts, cancelled=message.cancelled)
             case GiveUp() if self._pool is not None:
                 self._pool.give_up(message.attempts)
             case Welcome():

@@ -91,6 +91,7 @@ class RunningAttempt:
         "is_over",
         "is_put_off",
         "is_ruled",
+        "is_write_cancelled",
         "kind",
         "loaded",
         "meters",
@@ -123,6 +124,7 @@ class RunningAttempt:
         self.kind = loaded.kinds[task.segment]
         self.step = self.kind.step_id  # the last one, unless one of the user's runs before it
         self.cancelled = False
+        self.is_write_cancelled = False  # The write may finish, but must not start.
         self.is_ruled = False  # its `http` step has to ask the door
         self.is_over = False
         self.sockets: dict[int, str] = {}  # behind a wall: descriptors that it has connected, and their marks
@@ -143,7 +145,7 @@ class RunningAttempt:
     @property
     def is_late(self) -> bool:
         """Must it not start any more? To be asked right before it does: this process may have stood still."""
-        return clocks.elapsed() >= self.start_by
+        return self.is_write_cancelled or clocks.elapsed() >= self.start_by
 
     def ask(self, step: str, what: Asked, thing: str) -> Any:
         """Wait for something that the door gives. Raises StepFailed (of thaiyyal)."""

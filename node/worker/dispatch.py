@@ -64,7 +64,7 @@ class Dispatch:
     times_handed: int = 0
     stop: ToStop | None = None  # once its end was asked for
     gently: bool = False  # … but not at the price of its runner
-    goes_back: bool = False  # its node leaves: if its runner does not begin it, no other one gets it
+    goes_back: bool = False  # If its runner does not start it, it returns to the leader.
     requests: dict[str, dict[str, str | int]] | None = None  # step -> what its span says of its HTTP request
     visit: Visit | None = None  # if its steps may want something of the door
     linked: dict[str, Any] | None = None  # the linked secrets that its templates read, once they are fetched

@@ -107,6 +107,7 @@ class Visit:
         "given",
         "hints",
         "hosts",
+        "is_cancelled",
         "is_over",
         "key",
         "kind",
@@ -123,6 +124,7 @@ class Visit:
         self.workflow = frame.workflow
         self.kind = kind
         self.is_over = False
+        self.is_cancelled = False  # The execution is cancelled, and waits for this attempt to finish.
         self.given: list[tuple[str, Any]] = []  # (name, value) of the secrets that were fetched for it
         self.client: Lent | None = None
         self.connections = 0  # open ones through the wall that count for it

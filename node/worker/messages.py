@@ -234,7 +234,13 @@ class ToCalls(Struct, frozen=True, array_like=True, tag=8):
     frames: list[tuple[int, int, bytes]]
 
 
-ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToAnswer
+class ToCancelling(Struct, frozen=True, array_like=True, tag=9):
+    """Tells a runner that the execution of a write task is cancelled. The write may finish, but must not start."""
+
+    ticket: int
+
+
+ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToAnswer | ToCancelling
 
 
 # ---- runner -> node

@@ -1,4 +1,5 @@
 """How a pool parts with tasks when its node leaves. The leader says which (node/coordinator/leader/departures.py).
+The writes of an ending execution are also given back.
 
 given back   it has certainly not begun, and never will here; one that has begun goes on
 given up     another node runs it anew: it is asked to stop, and if it does not, it ends with its runner, but only
@@ -13,7 +14,7 @@ from typing import Final, Literal
 
 from node.worker.dispatch import Dispatch
 from node.worker.frames import encode_frame
-from node.worker.messages import TaskKey, ToReturn
+from node.worker.messages import TaskKey, ToCancelling, ToReturn
 from node.worker.stopping import Stopping
 from node.worker.supervisor import Sentence
 
@@ -36,7 +37,7 @@ class Parting:
         self._stop = stop
         self._given_up: set[Dispatch] = set()
 
-    def give_back(self, keys: Iterable[TaskKey]) -> None:
+    def give_back(self, keys: Iterable[TaskKey], *, cancelled: bool) -> None:
         """Those that have not begun end as Lost with `started=False`; whether one has, its runner knows best."""
         runners = []
         for dispatch in self._known(keys):
@@ -49,6 +50,8 @@ class Parting:
                 self._stop(dispatch, "cancelled", LEAVES)
                 continue
             dispatch.goes_back = True
+            if cancelled:
+                _announce_cancellation(dispatch)
             if dispatch.runner is not None and not dispatch.is_io and dispatch.runner not in runners:
                 runners.append(dispatch.runner)
         for runner in runners:
@@ -87,3 +90,13 @@ class Parting:
                 runner.kill(Sentence("runner_replaced", "other nodes have taken over all that it ran"))
         if self._given_up:
             asyncio.get_running_loop().call_later(LOOK_S, self._look)
+
+
+def _announce_cancellation(dispatch: Dispatch) -> None:
+    """Tell the runner, the package host and the secret stores' client that the task's execution is cancelled."""
+    if dispatch.visit is not None:
+        dispatch.visit.is_cancelled = True
+    if dispatch.hosted is not None:
+        dispatch.hosted.announce_cancellation()
+    if dispatch.runner is not None and dispatch.runner.process is not None:
+        dispatch.runner.process.send(encode_frame(ToCancelling(dispatch.ticket)))

@@ -324,9 +324,12 @@ class WorkerPool:
                     self._stop(dispatch, "cancelled", reason)
         return count
 
-    def give_back(self, keys: Sequence[TaskKey]) -> None:
-        """The node leaves: those of these that have not begun end as Lost with `started=False`."""
-        self._parting.give_back(keys)
+    def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
+        """End the tasks that have not started as Lost with `started=False`, and let the others finish.
+
+        With `cancelled`, running steps see `ctx.cancelled`. They are not interrupted, and their own outcomes count.
+        """
+        self._parting.give_back(keys, cancelled=cancelled)
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
         """The node leaves, and others run these anew: they stop, and no other task is harmed for it."""

@@ -31,6 +31,7 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NoReturn, TypeVar
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -66,6 +67,7 @@ from node.worker.messages import (
     RunnerSettings,
     ToAnswer,
     ToCalls,
+    ToCancelling,
     ToFit,
     ToForget,
     ToKeys,
@@ -120,6 +122,8 @@ class Runner:
         self._sealers: dict[str, Sealer] = {}  # by tenant; owned by the reader thread
         self._cpu_queue: queue.SimpleQueue[RunningAttempt] = queue.SimpleQueue()  # only the reader puts
         self._cpu_running: RunningAttempt | None = None
+        self._writes: WeakValueDictionary[int, RunningAttempt] = WeakValueDictionary()
+        """Write tasks by ticket. The reader thread flags them directly, because a step may block the event loop."""
         self._held: list[tuple[int, bytes, int]] = []  # results of the main thread that wait for others
         self._held_lock = threading.Lock()
         self._is_held = threading.Event()  # … while the next task runs
@@ -178,6 +182,10 @@ class Runner:
                 self._plans.pop(message.plan_hash, None)
             case ToStop():
                 self._stop(message)
+            case ToCancelling():
+                if (write := self._writes.get(message.ticket)) is not None:
+                    write.is_write_cancelled = True
+                    write.cancelled = True
             case ToKeys():
                 self._sealers[message.keys.tenant] = message.keys.sealer(os.urandom(SALT_BYTES))
             case ToAnswer():
@@ -209,6 +217,8 @@ class Runner:
             attempt = RunningAttempt(
                 ticket, wall_s, task, loaded, self._outbox, self._settings, access, start_by
             )
+            if loaded.plan.segments[task.segment].effect == "write":
+                self._writes[ticket] = attempt
             if attempt.kind.is_io:
                 attempt.is_ruled = ticket in message.ruled
                 if ticket in message.hidden:
@@ -398,6 +408,11 @@ class Runner:
         return msgspec.structs.replace(error_result(error), usage=result.usage, marked=marked)
 
 
+def _is_write_cancelled() -> bool:
+    attempt = current_attempt.get()
+    return isinstance(attempt, RunningAttempt) and attempt.is_write_cancelled
+
+
 def _may_begin_anew(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
     """Has it failed, and certainly before its write? A step may have done without the secret, and gone on."""
     if not isinstance(outcome, SegmentResult) or outcome.error is None:
@@ -513,6 +528,7 @@ def main() -> None:
         call_package=packages,
         ask_tables=ask_tables,
         digests_inputs=True,
+        is_write_cancelled=_is_write_cancelled,
     )
     runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)
     runner.serve(inbox, splitter, further)

@@ -109,10 +109,14 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
 
 
 class GiveBack(Struct, frozen=True, array_like=True, tag=8):
-    """You leave: those of these that have not begun must not. From feature level 14 on."""
+    """Tells a worker to return the attempts that have not started, and to let the others finish.
+
+    The leader sends it when the worker leaves (from feature level 14), and for the writes of an ending execution.
+    """
 
     term: int
     attempts: list[TaskKey]
+    cancelled: bool = False  # Running steps see `ctx.cancelled`. Release 0.22.0 ignores this field.
 
 
 class GiveUp(Struct, frozen=True, array_like=True, tag=9):

@@ -119,7 +119,7 @@ class WorkerSettings:
     """Maximum time that an async step may block its runner's event loop, which stalls all I/O there. The step then
     fails."""
     stop_grace_s: float = 0.1
-    """Time that a task gets to stop before its runner is killed, so that cancelling takes at most 0.2 s."""
+    """Time that a task gets to stop before its runner is killed, so that an interruption takes at most 0.2 s."""
     steal_after_s: float = 0.02
     """Run time of a CPU task after which the tasks queued behind it move to idle runners."""
     start_timeout_s: float = 30.0

@@ -91,6 +91,14 @@ def linger(*, how: str, path: str, ctx):
     Path(path).touch()
 
 
+@step_type("t.finish")
+def finish(*, how: str, path: str, ctx):
+    ctx.log("waiting")
+    while not ctx.cancelled:
+        time.sleep(0.01)
+    return len(ctx.secret("other"))
+
+
 @trigger("t.stuck")
 async def stuck():
     time.sleep(60)

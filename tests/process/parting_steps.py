@@ -7,7 +7,7 @@ import os
 import time
 from typing import Any
 
-from thaiyyal import step_type
+from thaiyyal import StepContext, step_type
 
 
 def _note(log: str) -> None:
@@ -49,3 +49,30 @@ async def read_awaits(_: Any = None, *, log: str, seconds: float = 60.0, until: 
 @step_type("write_awaits", effect="write")
 async def write_awaits(_: Any = None, *, log: str, seconds: float = 60.0, until: str = "") -> int:
     return await _awaits(log=log, seconds=seconds, until=until)
+
+
+@step_type("write_until_cancelled")
+def write_until_cancelled(_: Any = None, *, log: str, until: str, ctx: StepContext) -> str:
+    """Logs its start, logs again when it sees `ctx.cancelled`, and returns once the file `until` exists."""
+    _note(log)
+    while not ctx.cancelled:
+        time.sleep(0.01)
+    _computes(log=log, until=until)
+    return "finished"
+
+
+@step_type("async_write_until_cancelled")
+async def async_write_until_cancelled(_: Any = None, *, log: str, until: str, ctx: StepContext) -> str:
+    _note(log)
+    while not ctx.cancelled:
+        await asyncio.sleep(0.01)
+    await _awaits(log=log, until=until)
+    return "finished"
+
+
+@step_type("pure_until_cancelled", effect="pure")
+def pure_until_cancelled(_: Any = None, *, log: str, ctx: StepContext) -> str:
+    _note(log)
+    while not ctx.cancelled:
+        time.sleep(0.01)
+    return "incomplete"

@@ -25,6 +25,7 @@ from tests.waiting import until
 from tests.walls import needs_walls
 from tests.wheels import make_wheel
 from thaiyyal import TriggerContext
+from thaiyyal.host.steps import plain_steps_max
 from workflow import codec
 from workflow.packages.pins import with_pins
 
@@ -210,6 +211,15 @@ async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
     assert (await rig.outcome(orphan)).lost.started
     assert (tmp_path / "orphan").exists()
     assert await rig.value("t.about") == host
+
+
+async def test_a_cancellation_lets_running_calls_finish_and_starts_none_that_waits_for_a_thread(rig):
+    running = [await rig.waiting("", step="t.finish") for _ in range(plain_steps_max)]
+    queued = rig.submit("t.finish", data={"how": "", "path": ""})
+    await rig.value("t.about")  # The host takes its calls in order, so it has the queued one by now.
+    rig.pool.give_back([queued, *running], cancelled=True)
+    assert not (await rig.outcome(queued)).lost.started
+    assert [(await rig.result(key)).error for key in running] == [None] * plain_steps_max
 
 
 async def test_a_host_that_dies_or_hangs_loses_its_calls_and_no_runner(tmp_path):

@@ -21,6 +21,7 @@ from tests.process.worker_pool import running_pool
 from tests.transcripts import transcribed
 from tests.waiting import eventually, until
 from thaiyyal.client import Start, SyncClient
+from workflow import codec
 
 STEPS = "tests.process.parting_steps"
 OPTIONS = ("--slots", "2", "--load", STEPS)
@@ -44,6 +45,49 @@ async def test_what_has_not_begun_goes_back_and_a_write_that_runs_goes_on(tmp_pa
         (tmp_path / "go").touch()
         assert (await under_test.result(runs)).error is None
         assert len(log.read_text().split()) == 1
+
+
+async def test_a_cancellation_sets_ctx_cancelled_in_running_writes_and_starts_no_other(
+    tmp_path: Path,
+) -> None:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+        pool, log, go = under_test.pool, tmp_path / "log", tmp_path / "go"
+        log.touch()
+
+        async def logged(count: int) -> None:
+            await until(lambda: len(log.read_text().split()) == count)
+
+        data = {"log": str(log), "until": str(go)}
+        plain, prefetched = (under_test.submit("write_until_cancelled", data=data) for _ in range(2))
+        awaiting, terminated = (under_test.submit("async_write_until_cancelled", data=data) for _ in range(2))
+        await logged(3)
+        pool.give_back([plain, prefetched, awaiting, terminated], cancelled=True)
+        await logged(6)
+        lost = (await under_test.outcome(prefetched)).lost
+        assert lost is not None
+        assert not lost.started
+        pool.cancel(*terminated)
+        error = (await under_test.result(terminated)).error
+        assert error is not None
+        assert error.code == "cancelled"
+        go.touch()
+        for key in (plain, awaiting):
+            result = await under_test.result(key)
+            assert (result.error, codec.decode(result.outputs[0])) == (None, "finished")
+
+        # A pure step that returns early must not pass its incomplete result to the write of the same task.
+        steps = [
+            {"id": "prepare", "type": "pure_until_cancelled", "data": {"log": str(log)}},
+            {"id": "send", "type": "write_computes", "data": data},
+        ]
+        payload = {"nodes": steps, "edges": [{"source": "prepare", "target": "send"}]}
+        fused = under_test.submit("", definition=json.dumps(payload).encode())
+        await logged(7)
+        pool.give_back([fused], cancelled=True)
+        error = (await under_test.result(fused)).error
+        assert error is not None
+        assert (error.code, error.node, error.in_doubt) == ("cancelled", "send", False)
+        assert (len(log.read_text().split()), pool.stats().runners_lost) == (7, 0)
 
 
 async def test_a_write_that_a_dead_runner_had_not_begun_goes_back_too(tmp_path: Path) -> None:

@@ -59,6 +59,8 @@ class Server:
                 if number in self._calls:
                     self._calls[number].cancel()
                 loop.call_soon(self._tasks[number].cancel)  # once it has begun, and can answer
+            case wire.CANCELLING if number in self._calls:
+                self._calls[number].cancelled = True
             case wire.ANSWER if number in self._calls:
                 self._calls[number].questions.answered(body)
             case wire.KEEP:

@@ -40,6 +40,10 @@ _metering: Final = threading.RLock()
 current_call: Final[ContextVar[Call]] = ContextVar("current_call")
 
 
+class _NotStarted(Exception):
+    """The call was cancelled while it waited for its connection or for a thread."""
+
+
 class Call:
     """It is the `StepContext` of its function too."""
 
@@ -61,6 +65,7 @@ class Call:
     _heartbeat_merged = b""
     _certificates: tuple[StepCertificate, ...] = ()
     _has_asked = False
+    _is_interrupted = False
     _times_metered = 0
 
     def __init__(self, line: Line, number: int) -> None:
@@ -89,8 +94,10 @@ class Call:
                     self._say("connects", host)
             declared = _STEP_TYPES[name]
             if declared.is_async:
-                return RESULT, packed(await call_step(declared, self.inputs, self.data, connection, self))
+                return RESULT, packed(await self._call(declared, connection))
             return RESULT, packed(await self._in_thread(declared, connection))
+        except _NotStarted:
+            return LATE, b""
         except BaseException as error:  # cancelled or not: it ends here
             failed = error
             if not isinstance(error, StepFailed | MemoryError | asyncio.CancelledError):
@@ -114,6 +121,8 @@ class Call:
             raise
 
     def _call(self, declared: UserStepType, connection: Connection | None) -> Any:
+        if self.cancelled:
+            raise _NotStarted
         try:
             return call_step(declared, self.inputs, self.data, connection, self)
         except StopIteration as error:  # which no future can carry
@@ -121,7 +130,7 @@ class Call:
 
     def cancel(self) -> None:
         """A plain function that waits for an answer cannot look at `cancelled`."""
-        self.cancelled = True
+        self.cancelled = self._is_interrupted = True
         self.questions.give_up(_over())
 
     def _end(self) -> None:
@@ -218,7 +227,7 @@ class Call:
     def _ask(self, what: str, thing: str) -> Future[Any]:
         self._has_asked = True
         number, answer = self.questions.new()
-        if self.is_over or self.cancelled:
+        if self.is_over or self._is_interrupted:
             raise _over()
         self._say("ask", number, what, thing)
         return answer

@@ -17,11 +17,12 @@ ANSWER: Final = 4  # of the runner to a step: [question, value, Failure or None]
 KEEP: Final = 5  # a connection: [type, fields]
 RELEASE: Final = 6  # it is used no more
 REACHED: Final = 7  # [question, value, Failure or None]
+CANCELLING: Final = 8  # The execution of a CALL is cancelled. The step may finish, but must not start.
 
 # ---- from a host
 RESULT: Final = 11  # of a CALL or DO; of number 0: the package is loaded
 FAILED: Final = 12  # … a Failure
-LATE: Final = 13  # the CALL was not begun: its time to start was over
+LATE: Final = 13  # The CALL did not start, because it was too late or its execution was cancelled.
 SAY: Final = 14  # [what, arguments…] of a step; an event of a reading, or None at its end
 REACH: Final = 15  # of a connection: [question, host, port], or [question, path, None]
 OPENED: Final = 16  # of a connection: a Failure, or None

@@ -312,6 +312,8 @@ class Services:
     """Of a task with breakpoints; None: their conditions may see all of it."""
     digests_inputs: bool = False
     """The result of a task that ends with a read has, as its `usage`, the digest of what that step has asked for."""
+    is_write_cancelled: Callable[[], bool] | None = None
+    """Returns whether the execution was cancelled during the current task. The task's write is then not started."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

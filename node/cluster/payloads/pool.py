@@ -48,7 +48,7 @@ class Pool(Protocol):
 
     def lose_writes(self, code: LostCode, reason: str) -> int: ...
 
-    def give_back(self, keys: Sequence[TaskKey]) -> None: ...
+    def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None: ...
 
     def give_up(self, keys: Sequence[TaskKey]) -> None: ...
 
@@ -181,11 +181,11 @@ class PayloadPool:
             self._on_results(lost)
         return len(lost) + self._pool.lose_writes(code, reason)
 
-    def give_back(self, keys: Sequence[TaskKey]) -> None:
+    def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         """See Pool."""
         assert self._pool is not None
         self._fetch_no_more(keys)
-        self._pool.give_back(keys)
+        self._pool.give_back(keys, cancelled=cancelled)
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
         """See Pool."""

@@ -213,13 +213,21 @@ class Dispatching:
 
         A cancelled execution waits for the write. After a failure, the write is interrupted after `writes_end_s`.
         """
-        worker = None if self._withdraw(key) else self._scheduler.worker_of(key)
-        if worker is None:
+        if self._withdraw(key) or not self._scheduler.is_running(key):
             return
-        worker.sink.give_back(key)
+        cancelled = self._is_cancelled(key)
+        self._scheduler.let_finish(key, cancelled=cancelled)
+        if not cancelled:
+            self._leader.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
+
+    def _stop_unless_cancelled(self, key: AttemptKey) -> None:
+        """Interrupt a write after `writes_end_s`, unless its execution was cancelled meanwhile and waits for it."""
+        if not self._is_cancelled(key):
+            self._scheduler.stop(key)
+
+    def _is_cancelled(self, key: AttemptKey) -> bool:
         x = self._replica.state.executions.get(key[0])
-        if x is None or x.ending != "cancelled":
-            self._leader.later(self._settings.writes_end_s, lambda: self._scheduler.stop(key))
+        return x is not None and x.ending == "cancelled"
 
     def _withdraw(self, key: AttemptKey) -> bool:
         """Take it out of the ready queues; False: it is not there."""

@@ -171,6 +171,8 @@ class Scheduler:
                 worker.work_s = worker.work_s - handed[1] if worker.handed else 0.0
             if worker.stopping:
                 worker.stopping.pop(key, None)
+            if worker.finishing:
+                worker.finishing.pop(key, None)
             if worker.waiting:
                 worker.waiting.pop(key, None)
         return ready
@@ -220,9 +222,17 @@ class Scheduler:
                 worker.stopping[key] = gently and worker.stopping.get(key, True)
                 worker.sink.cancel(*key, gently=gently)
 
+    def let_finish(self, key: AttemptKey, *, cancelled: bool) -> None:
+        """Tell the worker of a write not to start it, but to let it finish if it is running."""
+        worker = self._where[key]
+        worker.finishing[key] = cancelled
+        worker.sink.give_back(key, cancelled=cancelled)
+
     def stop_again(self, worker_id: str) -> None:
-        """Tell a worker what it is to stop and still has."""
+        """Repeat `let_finish` and `stop` for the attempts that a worker still has, because messages can be lost."""
         worker = self.workers[worker_id]
+        for key, cancelled in worker.finishing.items():
+            worker.sink.give_back(key, cancelled=cancelled)
         for key, gently in worker.stopping.items():
             worker.sink.cancel(*key, gently=gently)
 

@@ -93,6 +93,6 @@ class Sink:
         key = (execution_id, segment, path, attempt)
         self._port.send(self._peer, CancelAttempts(self._term, [key], gently))
 
-    def give_back(self, key: AttemptKey) -> None:
+    def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
         """See Workers."""
-        self._port.send(self._peer, GiveBack(self._term, [key]))
+        self._port.send(self._peer, GiveBack(self._term, [key], cancelled))

@@ -56,8 +56,8 @@ class Workers(Protocol):
         than take its runner with it."""
         ...
 
-    def give_back(self, key: AttemptKey) -> None:
-        """Return this attempt as not started, unless it has already started."""
+    def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
+        """Return this attempt if it has not started, or else let it finish. `cancelled` sets its `ctx.cancelled`."""
         ...
 
 
@@ -76,6 +76,7 @@ class Worker:
         "busy",
         "capacity",
         "credits",
+        "finishing",
         "handed",
         "holding",
         "id",
@@ -131,6 +132,8 @@ class Worker:
         self.since = 0.0  # when it came to this leader, by the clock of `handed`
         self.window = window  # None: all that it takes
         self.stopping: dict[AttemptKey, bool] = {}  # of these: what is to stop -> whether it was asked gently
+        self.finishing: dict[AttemptKey, bool] = {}
+        """Writes that may finish but must not start, each with whether its execution is cancelled."""
         self.handed: dict[AttemptKey, tuple[float, float]] = {}
         """(when, how much work it is likely to be), of what it was given by `assign`."""
         self.work_s = 0.0  # the latter together

@@ -52,6 +52,9 @@ class HostedTask(Lease):
         if self._has_called or dispatch.stop is not None:
             return
         self._has_called = True
+        if self.visit is not None and self.visit.is_cancelled:
+            self._lose(dispatch.lost("not_taken", "the execution was cancelled", started=False))
+            return
         if not host.is_ready or host.killed_for or not is_allowed:
             self._lose(
                 dispatch.lost("runner_replaced", "the host of its package was replaced", started=False)
@@ -62,6 +65,11 @@ class HostedTask(Lease):
         self.begin(
             wire.CALL, wire.CALL_HEAD.pack(connection, start_by, dispatch.frame.keys is not None) + body
         )
+
+    def announce_cancellation(self) -> None:
+        """Set `ctx.cancelled` in the host, without interrupting the call."""
+        if self.is_running and self.host.process is not None:
+            self.host.process.say(wire.CANCELLING, self.number)
 
     def ending(self, outcome: TaskOutcome) -> TaskOutcome | None:
         """The pool has this for the task. What it is to deliver; None: it is told again when the call has ended."""

@@ -91,7 +91,7 @@ class PaymentWorker(SimWorker):
                 key = (task.execution_id, task.segment, task.path, task.attempt)
                 self.tasks[key] = self.world.in_background(self._execute(key, task))
 
-    def give_back(self, key):
+    def give_back(self, key, *, cancelled):
         self.returned.add(key)
 
     def cancel(self, *key, gently=False):

@@ -80,6 +80,11 @@ class SimPool:
                 self._stop(key, Lost(code, reason, run.started, False))
         return count
 
+    def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
+        for key in keys:
+            if key in self._runs and not self._runs[key].started:
+                self._stop(key, Lost("not_taken", "it was given back", False, False))
+
     def running(self) -> list[TaskKey]:
         return list(self._runs)
 

@@ -417,7 +417,7 @@ class SimWorker:
         for frame in tasks:
             asyncio.get_running_loop().call_later(self.world.rng.random() * 0.1, self._run, frame)
 
-    def give_back(self, key: Any) -> None:
+    def give_back(self, key: Any, *, cancelled: bool) -> None:
         """Do nothing, because every task starts as soon as it arrives."""
 
     def cancel(

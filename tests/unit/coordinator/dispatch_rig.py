@@ -164,6 +164,7 @@ class FakePool:
         self.started: list[Any] = []
         self.cancelled: list[Any] = []
         self.unbegun: set[Any] = set()  # of `frames`: those that wait for a runner
+        self.see_cancelled: set[Any] = set()  # Tasks whose `ctx.cancelled` is set without an interruption.
         self.agent: WorkerAgent | None = None
         self.peak = 0
         self.full = False
@@ -208,7 +209,9 @@ class FakePool:
             self.finish(key, Lost(code, reason, True, False))
         return len(keys)
 
-    def give_back(self, keys: Any) -> None:
+    def give_back(self, keys: Any, *, cancelled: bool = False) -> None:
+        if cancelled:
+            self.see_cancelled.update(keys)
         for key in keys:
             if key in self.frames and key in self.unbegun:
                 self.started.remove(key)

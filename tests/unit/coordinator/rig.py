@@ -101,7 +101,7 @@ class FakeWorkers:
             if result is not None:
                 self.finish(task, result)
 
-    def give_back(self, key: Any) -> None:
+    def give_back(self, key: Any, *, cancelled: bool) -> None:
         """Do nothing, because every task starts as soon as it arrives."""
 
     def cancel(

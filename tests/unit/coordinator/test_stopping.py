@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from node.coordinator.run import commands as c
 from tests.unit.coordinator.dispatch_rig import FakePool, cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, spawns, waits
 from workflow.messages import StepPolicy
@@ -114,6 +115,57 @@ async def test_who_could_not_be_told_for_want_of_room_is_told_later(tmp_path):
         cluster.nodes["v1"].port._links.full = False
         await asyncio.sleep(60)
         assert cluster.where(id) == []
+
+
+@pytest.mark.parametrize("fault", ["none", "lost message", "broken link", "new leader"])
+@virtual
+async def test_a_running_write_hears_of_a_cancellation_and_only_terminate_interrupts_it(tmp_path, fault):
+    plans = {"write": make_plan([Seg(effect="write")], name="write")}
+    async with cluster_of(tmp_path, plans, voters=3, workers=("w1",), behave=stays) as cluster:
+        await only(cluster, "w1")
+        id = await cluster.start("write")
+        pool = cluster.workers["w1"].pool
+        await cluster.until(lambda: pool.frames)
+        (key,) = pool.frames
+        links = cluster.nodes["v1"].port._links
+        links.full = fault in ("lost message", "new leader")
+        if fault == "broken link":
+            cluster.net.cut("v1", "w1")
+        await cluster.coordinator.cancel(id)
+        await asyncio.sleep(0.1)
+        assert pool.see_cancelled == ({key} if fault == "none" else set())
+        if fault == "broken link":
+            cluster.net.connect("v1", "w1")
+        if fault == "new leader":
+            cluster.elect("v2")
+        links.full = False
+        await asyncio.sleep(12)
+        assert (pool.see_cancelled, pool.cancelled) == ({key}, [])
+        await cluster.coordinator.propose(c.Terminate(id, "ann", "", ""))
+        await cluster.until(lambda: pool.cancelled == [key])
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+@virtual
+async def test_a_write_of_a_failed_loop_item_is_interrupted_unless_a_cancellation_follows(tmp_path, cancels):
+    segments = [Seg(effect="read", body=1), Seg(effect="write", scope=1), Seg(effect="read", scope=1)]
+    plan = make_plan(segments, name="loop")
+
+    def behave(task):
+        return spawns(plan, 0, [b"\x01"]) if task.segment == 0 else stays(task)
+
+    async with cluster_of(tmp_path, {"loop": plan}, workers=("w1",), behave=behave) as cluster:
+        await only(cluster, "w1")
+        id = await cluster.start("loop")
+        pool = cluster.workers["w1"].pool
+        await cluster.until(lambda: len(pool.frames) == 2)
+        write, read = sorted(pool.frames)
+        pool.finish(read, failed("s2", retryable=False))
+        await asyncio.sleep(1)
+        if cancels:
+            await cluster.coordinator.cancel(id)
+        await asyncio.sleep(6)
+        assert (pool.see_cancelled, pool.cancelled) == (({write}, []) if cancels else (set(), [write]))
 
 
 def inner_step_stays(task):

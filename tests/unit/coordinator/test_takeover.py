@@ -318,7 +318,7 @@ async def test_a_cancel_during_a_takeover_waits_for_a_running_write(tmp_path):
         cluster.net.connect("v2", "w1")
         await asyncio.sleep(60)
         pool = cluster.workers["w1"].pool
-        assert pool.cancelled == []
+        assert (pool.cancelled, pool.see_cancelled) == ([], set(pool.frames))
         pool.finish(next(iter(pool.frames)), done(PLANS["write"], 0))
         ended = await cluster.ended(id, 1.0)
         assert (ended.status, list(ended.node_results)) == ("cancelled", ["s0"])

@@ -68,7 +68,7 @@ class Node:
             (self._backlog.append if frame.size is None else self._begin)(frame)
         self._fill()
 
-    def give_back(self, key: Any) -> None:
+    def give_back(self, key: Any, *, cancelled: bool) -> None:
         """Do nothing, because every task starts as soon as it arrives."""
 
     def cancel(self, *key: Any, gently: bool = False) -> None:

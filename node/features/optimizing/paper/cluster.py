@@ -89,7 +89,7 @@ class _Pool:
     def submit(self, tasks: list[TaskFrame]) -> None:
         """See Workers."""
 
-    def give_back(self, key: AttemptKey) -> None:
+    def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
         """Do nothing, because every task starts as soon as it arrives."""
 
     def cancel(
