@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.limits import give_back_rate
 from node.coordinator.run.moves import About, LetGo
+from node.coordinator.run.retry_tracking import input_replaced
 from node.coordinator.state.breakpoints import Key, Stopped
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind, operation_entry
@@ -135,6 +136,7 @@ def go_on(
         attempt.generation += 1
         attempt.is_unsure = False
         attempt.heartbeat = None
+        input_replaced(x, program, attempt.segment, scope.path)
         if isinstance(program.edit_place(attempt.segment), int):
             t.drop_edit(x, attempt)
             attempt.edited = input
