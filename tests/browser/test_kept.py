@@ -74,6 +74,9 @@ def test_a_fork_whose_answer_was_lost_happens_once(stranger: Page, scene: Scene)
     made: list[str] = []
 
     def lose_the_first(route: playwright.Route) -> None:
+        if route.request.post_data_json.get("dry_run"):
+            route.continue_()
+            return
         answer = route.fetch()
         made.append(answer.json()["id"])
         if len(made) == 1:

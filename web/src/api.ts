@@ -74,6 +74,20 @@ export interface Step {
   usage?: Usage | null
 }
 
+/** A write that is in doubt, or that a retry or redrive would send. It may belong to a child execution. */
+export interface Write {
+  execution_id: string
+  step: string
+  path: number[]
+  in_doubt: boolean
+  /** The idempotency key under which it may have taken effect. */
+  key: string | null
+  /** The key that a retry would send, or null if the write is not sent again. */
+  retry_key: string | null
+  /** The command that supplies its result. */
+  resolve: string | null
+}
+
 /** 80 of 100 come between the two. */
 export interface Expected {
   earliest: string

@@ -3,7 +3,7 @@
 import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import type { Page } from ".."
-import { at, type Json, post, type Problem, type StepError } from "../../api"
+import { at, type Json, post, type Problem, type StepError, type Write } from "../../api"
 import { sentAhead } from "../../files"
 import { ago, brief, count, moment, ms, duration, several, shortId } from "../../format"
 import { sendable } from "../../json"
@@ -19,6 +19,7 @@ import { listOf, useRows } from "../../parts/rows"
 import { Count, Table } from "../../parts/Table"
 import { href, refine, useRoute } from "../../route"
 import { If } from "../../session"
+import { Writes } from "../executions/Writes"
 import "./page.css"
 
 export const page: Page = { place: 40, title: "Dead letters", key: "d", icon: Inbox, may: "executions:read" }
@@ -42,7 +43,19 @@ interface Letter {
   value_refused_because: string | null
   inputs?: Record<string, Json>
   item?: Json
+  in_doubt?: boolean // Release 0.22.0 omits this field and the next.
+  writes?: Write[]
 }
+
+const isInDoubt = ({ in_doubt, error }: Letter) => in_doubt ?? error.code === "outcome_unknown"
+
+/** Returns the warning for a redrive with an edited input, or "" if it cannot repeat a write. */
+const editWarning = (letter: Letter) =>
+  letter.step_type === "sub_workflow"
+    ? "The edited input starts a new child execution, which sends all of its writes under new idempotency keys, including those that have succeeded or are in doubt."
+    : isInDoubt(letter)
+      ? "The write is in doubt, and the edited input sends it under a new idempotency key, so it may take effect twice."
+      : ""
 
 interface Group {
   fingerprint: string
@@ -207,6 +220,7 @@ function LettersPage() {
                   {letter.attempts}
                 </span>
                 <span role="gridcell" className="bad" title={messageOf(letter)}>
+                  {isInDoubt(letter) && <b>In doubt: </b>}
                   <Masked text={brief(messageOf(letter), 200)} />
                 </span>
               </>
@@ -319,18 +333,18 @@ function LetterPanel({
             Redrive
           </button>
           <button
-            disabled={!!letter.input_fixed_because}
-            title={letter.input_fixed_because ?? undefined}
-            onClick={() => open("edit")}
-          >
-            Edit and redrive…
-          </button>
-          <button
             disabled={!!letter.value_refused_because}
             title={letter.value_refused_because ?? undefined}
             onClick={() => open("resolve")}
           >
             Resolve…
+          </button>
+          <button
+            disabled={!!letter.input_fixed_because}
+            title={letter.input_fixed_because ?? undefined}
+            onClick={() => open("edit")}
+          >
+            Edit and redrive…
           </button>
           <button className="danger" onClick={() => open("purge")}>
             Purge…
@@ -340,12 +354,12 @@ function LetterPanel({
       {letter.input_fixed_because && (
         <p className="hint">Its input cannot be edited: {letter.input_fixed_because}</p>
       )}
-      {letter.error.code === "outcome_unknown" && (
-        <p className="note">
-          It may have taken effect. Look first: if it did, resolve it with what it gave; a redrive does it
-          again.
+      {isInDoubt(letter) && !letter.writes?.some(({ in_doubt }) => in_doubt) && (
+        <p className="note wait">
+          The write is in doubt. Check the other system first. If it took effect, resolve it with its result.
         </p>
       )}
+      <Writes writes={letter.writes} execution={letter.execution_id} verb="redrive" />
       <Fold title="What the step gets" open>
         {Object.entries(inputs).map(([source, one]) => (
           <div key={source}>
@@ -373,6 +387,7 @@ function LetterPanel({
         <Dialog title={`${DECISIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
           <Form work={decide} onDone={() => setDialog(undefined)}>
             <p>{DECISIONS[dialog].about}</p>
+            {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
             {dialog !== "purge" && (
               <JsonField
                 label={dialog === "edit" ? "Input" : "Result"}
@@ -432,7 +447,7 @@ function ManyDialog({ verb, filter, onClose, onDone }: ManyProps) {
               ? "It is not known how many steps"
               : "Counting…"}{" "}
           {verb === "redrive"
-            ? "are tried again, with new attempts."
+            ? "are tried again, with new attempts. In-doubt writes keep their idempotency keys."
             : "fail with the errors that they had; so do their executions."}
         </p>
         <ProblemNote problem={problem} />

@@ -2,7 +2,7 @@
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
 import { lazy, Suspense, useState } from "react"
-import { at, type Definition, ENDED, holdsMessage, type Execution, type Json, post } from "../../api"
+import { at, type Definition, ENDED, holdsMessage, type Execution, get, type Json, post } from "../../api"
 import { ShowButton } from "../../masks/Showing"
 import { attempt, Dialog } from "../../parts/basics"
 import { Form } from "../../parts/Form"
@@ -13,6 +13,10 @@ import type { ForkProps } from "./ForkDialog"
 import { Continue } from "./Held"
 import { isHeld } from "./replay"
 import { SignalDialog } from "./SignalDialog"
+import type { WhyAnswer } from "./Why"
+import { Writes } from "./Writes"
+
+const RETRIED = "It runs again from where it failed"
 
 interface ActionsProps {
   execution: Execution
@@ -24,10 +28,17 @@ interface ActionsProps {
 
 export function Actions({ execution, inputs, definition, step, onDone }: ActionsProps) {
   const [dialog, setDialog] = useState<"stop" | "signal" | "fork">()
+  const [retrying, setRetrying] = useState<WhyAnswer>()
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
     void attempt(done, () => post(at("executions", execution.id, verb))).then(onDone)
   const { id, workflow_id, workflow_version: version } = execution
+  // A retry never changes the key of an in-doubt write, so it can go ahead if the writes cannot be listed.
+  const retry = async () => {
+    const why = await get<WhyAnswer>(at("executions", id, "why")).catch(() => undefined)
+    if (why?.writes?.length) setRetrying(why)
+    else run("retry", RETRIED)
+  }
   const edit = useMay("workflows:write") && (
     <a
       className="button"
@@ -51,7 +62,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
       <ShowButton />
       {edit}
       {execution.status === "failed" && !holdsMessage(execution) && (
-        <button className="primary" onClick={() => run("retry", "It runs again from where it failed")}>
+        <button className="primary" onClick={() => void retry()}>
           <RotateCcw size={14} aria-hidden="true" /> Retry
         </button>
       )}
@@ -77,6 +88,9 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
           <Square size={13} aria-hidden="true" /> Stop…
         </button>
       )}
+      {retrying && (
+        <RetryDialog id={id} why={retrying} onClose={() => setRetrying(undefined)} onDone={onDone} />
+      )}
       {dialog === "signal" && <SignalDialog execution={execution.id} onClose={() => setDialog(undefined)} />}
       {dialog === "stop" && (
         <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone} />
@@ -91,6 +105,37 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         />
       )}
     </div>
+  )
+}
+
+function RetryDialog({
+  id,
+  why,
+  onClose,
+  onDone,
+}: {
+  id: string
+  why: WhyAnswer
+  onClose: () => void
+  onDone: () => void
+}) {
+  const retry = async () => {
+    await post(at("executions", id, "retry"))
+    onDone()
+    return RETRIED
+  }
+  return (
+    <Dialog title="Retry this execution" onClose={onClose}>
+      <Form work={retry} onDone={onClose}>
+        <p>
+          The execution continues from its unfinished steps. Writes that have succeeded are not sent again.
+        </p>
+        <Writes writes={why.writes} execution={id} verb="retry" hasMore={why.more_writes} />
+        <footer>
+          <button className="primary">Retry</button>
+        </footer>
+      </Form>
+    </Dialog>
   )
 }
 
@@ -113,8 +158,8 @@ function StopDialog({
     <Dialog title="Stop this execution" onClose={onClose}>
       <Form work={stop} onDone={onClose}>
         <p>
-          <b>Cancel</b> starts nothing more, waits for what runs, and keeps its results. <b>Terminate</b> ends
-          it at once: whether what runs took effect is then not known.
+          <b>Cancel</b> starts nothing more, waits for running writes, and stores their results.{" "}
+          <b>Terminate</b> ends the execution immediately, and records each interrupted write as in doubt.
         </p>
         <TextArea label="Reason" text={reason} onText={setReason} placeholder="kept in the history" />
         <footer>

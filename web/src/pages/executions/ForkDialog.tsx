@@ -14,7 +14,7 @@ import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
 import { optionsOf, type Versions, versionsAt } from "../../releases/PinField"
 import { go } from "../../route"
 import { useMay } from "../../session"
-import { ForecastView, useForecast } from "./moments/Forecast"
+import { ForecastView, RepeatWarning, useForecast } from "./moments/Forecast"
 import { keyOf } from "./replay"
 
 export interface ForkProps {
@@ -76,7 +76,9 @@ export default function ForkDialog({
   )
   const lacking = lackOf(edited, results)
   const isTried = !!(event || round) // a step in a round stands for the event before it
-  const forecast = useForecast(execution.id, isTried && !lacking ? body : undefined)
+  const forecast = useForecast(execution.id, lacking ? undefined : body)
+  // A fork from a step does not depend on its dry run, so a failed dry run does not block it.
+  const isReady = isTried ? !!forecast.own?.answer : !!(lacking || forecast.own)
   const keyFor = useKey()
   const fork = async () => {
     const sent = await body()
@@ -146,8 +148,14 @@ export default function ForkDialog({
             </>
           )}
         </Level>
+        <RepeatWarning forecast={forecast.own ? forecast.own.answer : forecast.earlier} />
+        {!isTried && forecast.own?.problem && (
+          <p className="note wait">
+            The check for repeated writes has failed. A fork sends its writes under new idempotency keys.
+          </p>
+        )}
         <footer>
-          <button className="primary" disabled={isTried && !forecast.own?.answer}>
+          <button className="primary" disabled={!isReady}>
             Fork
           </button>
         </footer>

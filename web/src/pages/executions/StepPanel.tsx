@@ -2,13 +2,10 @@
 
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
-import { at, type Definition, ENDED, type Execution, type Json, post, type Usage } from "../../api"
-import { sentAhead } from "../../files"
+import { type Definition, ENDED, type Execution, type Json, type Usage } from "../../api"
 import { bytes, duration, fullMoment, moment, several, shortId } from "../../format"
 import { Masked } from "../../masks/Masked"
-import { Dialog, Fold, More, StatusMark } from "../../parts/basics"
-import { JsonField } from "../../parts/Fields"
-import { Form } from "../../parts/Form"
+import { Fold, More, StatusMark } from "../../parts/basics"
 import { JsonView } from "../../parts/JsonView"
 import { canonical, memberOf } from "../../parts/traced"
 import { href } from "../../route"
@@ -24,6 +21,7 @@ import type { Place } from "./moments/usePlace"
 import { traceOf } from "./moments/Values"
 import { Refused } from "./Refused"
 import { byStep, keyOf, type StepState, type States } from "./replay"
+import { SkipDialog } from "./SkipDialog"
 import { isStopped, useWhy } from "./Why"
 
 interface StepPanelProps {
@@ -144,6 +142,9 @@ export function StepPanel(props: StepPanelProps) {
         </p>
       )}
       {Number(node?.data?.needed) > 1 && <Agreed states={all} needed={Number(node?.data?.needed)} />}
+      {why?.writes?.some((one) => one.in_doubt && one.execution_id === execution.id && one.step === step) && (
+        <p className="note wait">A write of this step is in doubt: it may have taken effect.</p>
+      )}
       <Refused refusals={refusals} />
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
       <GotAndGave {...props} />
@@ -343,36 +344,5 @@ function Spans({ states }: { states: StepState[] }) {
       </table>
       <More left={states.length - ROUNDS} of="round" />
     </>
-  )
-}
-
-function SkipDialog({
-  execution,
-  step,
-  onClose,
-  onDone,
-}: {
-  execution: string
-  step: StepState
-  onClose: () => void
-  onDone: () => void
-}) {
-  const [value, setValue] = useState<Json>()
-  const skip = async () => {
-    const body = { value: await sentAhead(value ?? null), path: step.path, reason: "from the console" }
-    await post(at("executions", execution, "steps", step.id, "skip"), body)
-    onDone()
-    return "Skipped"
-  }
-  return (
-    <Dialog title={`Skip ${keyOf(step.id, step.path)}`} onClose={onClose}>
-      <Form work={skip} onDone={onClose}>
-        <p>The execution goes on as if the step had given this value.</p>
-        <JsonField label="Result" value={value} onChange={setValue} placeholder="null" hint="in JSON" />
-        <footer>
-          <button className="primary">Skip it</button>
-        </footer>
-      </Form>
-    </Dialog>
   )
 }

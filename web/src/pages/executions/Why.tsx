@@ -2,7 +2,7 @@
 
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
-import { at, ENDED, type Execution, get, type Json, post } from "../../api"
+import { at, ENDED, type Execution, get, type Json, post, type Write } from "../../api"
 import { useEvery, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/Showing"
@@ -13,6 +13,7 @@ import { Continue, heldWords } from "./Held"
 import { type Refusal, refusalWords } from "./Refused"
 import { keyOf } from "./replay"
 import { SignalDialog, type Wanted } from "./SignalDialog"
+import { InDoubtItems } from "./Writes"
 
 export interface Reason {
   step: string
@@ -25,12 +26,14 @@ export interface Reason {
   until: string | null
 }
 
-interface WhyAnswer {
+export interface WhyAnswer {
   text: string
   to_change: string
   reasons: Reason[]
   more: number
   refused?: Refusal[] // not of nodes of an earlier release
+  writes?: Write[] // Release 0.22.0 omits this field and the next.
+  more_writes?: boolean
 }
 
 /** A step becomes unusually long, and the expected end moves, without any event. */
@@ -50,6 +53,9 @@ export function useWhy(id: string, by = get) {
 
 /** The seconds until a retry: they stand in one text with its error. */
 const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
+
+/** The node appends this sentence for clients that do not list the writes. */
+const IN_DOUBT_SENTENCE = /\. The write .* in doubt and may have taken effect\.$/
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
 const OF_CONNECTIONS = new Set(["connection_failed", "connection_missing"])
@@ -93,10 +99,19 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
       {refusalWords(refusal)}
     </li>
   ))
-  const onlyRefusals = refusals.length > 0 && (
-    <div className="why" role="status" aria-label="What its steps were refused">
+  const isInDoubt = !!data?.writes?.some(({ in_doubt }) => in_doubt)
+  const inDoubt = <InDoubtItems writes={data?.writes} execution={execution.id} mayResolve />
+  const onlyNotes = (refusals.length > 0 || isInDoubt) && (
+    <div
+      className="why"
+      role="status"
+      aria-label={isInDoubt ? "In-doubt writes" : "What its steps were refused"}
+    >
       <CircleHelp size={16} aria-hidden="true" />
-      <ul>{refusals}</ul>
+      <ul>
+        {inDoubt}
+        {refusals}
+      </ul>
     </div>
   )
   if (execution.status === "failed" && execution.error) {
@@ -125,26 +140,28 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
               </a>
             )}
           </li>
+          {inDoubt}
           {refusals}
         </ul>
       </div>
     )
   }
-  if (!isLive || !data) return onlyRefusals
+  if (!isLive || !data) return onlyNotes
   const causes = data.reasons
     .filter(({ code }) => !FOLLOWS.has(code))
     .sort((one, other) => +runsAsUsual(one) - +runsAsUsual(other))
+  const text = data.text.replace(IN_DOUBT_SENTENCE, "")
   const others = data.reasons.length + data.more - causes.length
   const hidden = others + Math.max(0, causes.length - SHOWN)
   const shown = isOpen ? data.reasons : causes.slice(0, SHOWN)
-  if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyRefusals
+  if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyNotes
   return (
     <div className="why" role="status" aria-label="Why it waits">
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
-        {data.text !== "under way" && data.text && (
+        {text !== "under way" && text && (
           <li>
-            <Linked text={data.text} />
+            <Linked text={text} />
             {BY_BUDGET.test(data.text) && (
               <>
                 {" "}
@@ -171,6 +188,7 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
             <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
           </li>
         ))}
+        {inDoubt}
         {refusals}
         {hidden > 0 && (
           <li>

@@ -81,12 +81,29 @@ export function ForecastView({ own, earlier, again, lacking }: ForecastProps) {
             title="Writes sent again"
             total={shown.counts.writes_again}
             steps={shown.writes_again}
-            note={({ event }) => !!event && `sent at event ${event}`}
+            note={({ event, in_doubt }) => (in_doubt ? "in doubt" : !!event && `sent at event ${event}`)}
             isWarning
           />
         </dl>
       )}
     </section>
+  )
+}
+
+/** Warns about the writes that the fork would repeat under its own idempotency keys. */
+export function RepeatWarning({ forecast }: { forecast: Forecast | undefined }) {
+  if (!forecast?.writes_again.length) return null
+  const names = [...forecast.writes_again]
+    .sort((one, other) => +!!other.in_doubt - +!!one.in_doubt)
+    .slice(0, NAMED_MAX)
+    .map(({ step, path, in_doubt }) => keyOf(step, path) + (in_doubt ? " (in doubt)" : ""))
+  const more = forecast.counts.writes_again - names.length
+  return (
+    <p className="note wait">
+      The fork repeats these steps under new idempotency keys, so their writes may take effect twice:{" "}
+      {names.join(", ")}
+      {more > 0 && ` and ${count(more)} more`}.
+    </p>
   )
 }
 

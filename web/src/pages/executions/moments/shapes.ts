@@ -86,7 +86,7 @@ export interface Placed {
 export interface Forecast {
   kept: (Placed & { stale?: string[]; given?: boolean })[]
   runs: (Placed & { certain?: boolean })[]
-  writes_again: (Placed & { event: number | null })[]
+  writes_again: (Placed & { event: number | null; in_doubt?: boolean })[]
   /** The lists are cut, these are whole. */
   counts: { kept: number; stale: number; runs: number; writes_again: number }
 }

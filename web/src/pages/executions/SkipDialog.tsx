@@ -1,0 +1,42 @@
+/** The dialog that supplies a step's result instead of running the step. */
+
+import { useState } from "react"
+import { at, type Json, post } from "../../api"
+import { sentAhead } from "../../files"
+import { Dialog } from "../../parts/basics"
+import { JsonField } from "../../parts/Fields"
+import { Form } from "../../parts/Form"
+import { keyOf } from "./replay"
+
+interface SkipProps {
+  execution: string
+  step: { id: string; path: number[] }
+  /** The step is an in-doubt write, so the dialog calls the operation "Resolve". */
+  isInDoubt?: boolean
+  onClose: () => void
+  onDone?: () => void
+}
+
+export function SkipDialog({ execution, step, isInDoubt, onClose, onDone }: SkipProps) {
+  const [value, setValue] = useState<Json>()
+  const skip = async () => {
+    const body = { value: await sentAhead(value ?? null), path: step.path, reason: "from the console" }
+    await post(at("executions", execution, "steps", step.id, "skip"), body)
+    onDone?.()
+    return isInDoubt ? "Resolved" : "Skipped"
+  }
+  return (
+    <Dialog title={`${isInDoubt ? "Resolve" : "Skip"} ${keyOf(step.id, step.path)}`} onClose={onClose}>
+      <Form work={skip} onDone={onClose}>
+        <p>
+          {isInDoubt && "Resolve the write only if it took effect, because it is not sent again. "}
+          The execution goes on as if the step had given this value.
+        </p>
+        <JsonField label="Result" value={value} onChange={setValue} placeholder="null" hint="in JSON" />
+        <footer>
+          <button className="primary">{isInDoubt ? "Resolve" : "Skip it"}</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

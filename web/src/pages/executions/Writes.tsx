@@ -1,0 +1,127 @@
+/** Shows in-doubt writes, and the writes that a retry or redrive would send with their idempotency keys. */
+
+import { useState } from "react"
+import type { Write } from "../../api"
+import { shortId } from "../../format"
+import { More } from "../../parts/basics"
+import { href } from "../../route"
+import { If } from "../../session"
+import { keyOf } from "./replay"
+import { SkipDialog } from "./SkipDialog"
+
+const SHOWN_MAX = 10
+
+interface WritesProps {
+  writes: Write[] | undefined
+  /** The ID of the execution that is shown. The writes of other executions belong to its children. */
+  execution: string
+}
+
+const idOf = ({ execution_id, step, path, key, retry_key }: Write) =>
+  `${execution_id} ${keyOf(step, path)} ${key ?? retry_key}`
+
+function WriteName({ write, execution }: { write: Write; execution: string }) {
+  return (
+    <>
+      <b>{keyOf(write.step, write.path)}</b>
+      {write.execution_id !== execution && (
+        <>
+          {" in child "}
+          <a href={href(["executions", write.execution_id], { step: write.step })}>
+            {shortId(write.execution_id)}
+          </a>
+        </>
+      )}
+    </>
+  )
+}
+
+/** Renders a list item for each in-doubt write. With `mayResolve`, an item has a Resolve button if one applies. */
+export function InDoubtItems({ writes, execution, mayResolve }: WritesProps & { mayResolve?: boolean }) {
+  const inDoubt = writes?.filter(({ in_doubt }) => in_doubt) ?? []
+  return (
+    <>
+      {inDoubt.slice(0, SHOWN_MAX).map((write) => (
+        <li key={idOf(write)}>
+          <WriteName write={write} execution={execution} /> is in doubt: it may have taken effect
+          {write.key && (
+            <>
+              {" under the key "}
+              <code>{write.key}</code>
+            </>
+          )}
+          . {mayResolve && write.resolve && <ResolveButton write={write} />}
+        </li>
+      ))}
+      {inDoubt.length > SHOWN_MAX && (
+        <li>
+          <More left={inDoubt.length - SHOWN_MAX} of="in-doubt write" />
+        </li>
+      )}
+    </>
+  )
+}
+
+/** A dead letter is resolved on its own page. A failed step is resolved by skipping it with its result. */
+function ResolveButton({ write }: { write: Write }) {
+  const [isOpen, setOpen] = useState(false)
+  const letter = /dead-letters resolve (dl-\d+)/.exec(write.resolve ?? "")?.[1]
+  return (
+    <If may="executions:operate">
+      {letter ? (
+        <a className="button" href={href(["dead-letters"], { letter })}>
+          Resolve…
+        </a>
+      ) : (
+        <button type="button" onClick={() => setOpen(true)}>
+          Resolve…
+        </button>
+      )}
+      {isOpen && (
+        <SkipDialog
+          execution={write.execution_id}
+          step={{ id: write.step, path: write.path }}
+          isInDoubt
+          onClose={() => setOpen(false)}
+        />
+      )}
+    </If>
+  )
+}
+
+/** Lists the in-doubt writes, then the writes that the operation `verb` would send. */
+export function Writes({
+  writes,
+  execution,
+  verb,
+  hasMore,
+}: WritesProps & { verb: "retry" | "redrive"; hasMore?: boolean }) {
+  const toSend = writes?.filter(({ retry_key }) => retry_key) ?? []
+  return (
+    <>
+      {writes?.some(({ in_doubt }) => in_doubt) && (
+        <div className="note wait">
+          <ul>
+            <InDoubtItems writes={writes} execution={execution} />
+          </ul>
+          Check the other system first. If a write took effect, resolve it with its result.
+        </div>
+      )}
+      {toSend.length > 0 && (
+        <div className="note">
+          A {verb} would send:
+          <ul>
+            {toSend.slice(0, SHOWN_MAX).map((write) => (
+              <li key={idOf(write)}>
+                <WriteName write={write} execution={execution} /> under the{" "}
+                {write.retry_key === write.key && "same "}key <code>{write.retry_key}</code>
+              </li>
+            ))}
+          </ul>
+          <More left={toSend.length - SHOWN_MAX} of="write" />
+        </div>
+      )}
+      {hasMore && <p className="hint">More writes are not shown.</p>}
+    </>
+  )
+}
