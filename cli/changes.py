@@ -30,8 +30,16 @@ by_option: Callable[[Any], Any] = click.option(
 ids_argument: Callable[[Any], Any] = click.argument("execution_ids", metavar="ID...", nargs=-1, required=True)
 
 
-def change_command(change: Callable[..., Awaitable[Execution]]) -> click.Command:
-    """A command that does this to each execution: a method of Client that takes an id, `reason` and `by`."""
+def change_command(
+    change: Callable[..., Awaitable[Execution]],
+    *,
+    before: Callable[[list[str], Sequence[str]], None] | None = None,
+    after: Callable[[list[str], Sequence[str]], None] | None = None,
+) -> click.Command:
+    """Return a command that calls `change`, a method of Client that takes an ID, `reason` and `by`, for each execution.
+
+    `before` and `after` print notes. They get the node addresses and the execution IDs.
+    """
 
     @click.command()
     @ids_argument
@@ -43,9 +51,13 @@ def change_command(change: Callable[..., Awaitable[Execution]]) -> click.Command
     def command(
         execution_ids: tuple[str, ...], reason: str, by: str, addresses: list[str], as_json: bool
     ) -> None:
+        if before is not None:
+            before(addresses, execution_ids)
         answers = change_each(
             addresses, execution_ids, lambda client, id: change(client, id, reason=reason, by=by)
         )
+        if after is not None:
+            after(addresses, execution_ids)
         show_changed(answers, as_json=as_json)
 
     return command

@@ -14,9 +14,10 @@ from cli.debug.orders import Named, path_of, step_of
 from cli.debug.wording import escaped
 from cli.files import json_value, read_workflow_file, tell_warnings
 from cli.held import held_options
-from cli.options import Command, parse_pairs, workflow_files
+from cli.options import Command, parse_pairs, workflow_files, yes_option
 from cli.output import print_json
 from cli.questions import ask
+from cli.write_advice import fork_warning, warn_first
 from thaiyyal.client import Client
 from thaiyyal.forks import ForkOptions
 
@@ -36,6 +37,7 @@ class Wish:
     dry_run: bool
     reason: str
     by: str
+    yes: bool
 
 
 def round_option(help: str) -> Callable[[Command], Command]:
@@ -87,6 +89,7 @@ def fork_options(command: Command) -> Command:
             is_flag=True,
             help="Start nothing: say what is kept, what runs, and which writes go out again.",
         ),
+        yes_option,
         reason_option,
         by_option,
         held_options,
@@ -102,7 +105,12 @@ def fork(addresses: list[str], execution_id: str, wish: Wish, *, as_json: bool) 
     if wish.from_step is not None and wish.from_step.endswith("]") and wish.path is None:
         meant = ask(addresses, partial(_meant, execution_id, wish.from_step))
         wish, options["path"] = replace(wish, from_step=meant.step), meant.path
+
+    async def check(client: Client) -> str:
+        return fork_warning(await client.fork(execution_id, wish.from_step, dry_run=True, **options))
+
     if not wish.dry_run:
+        warn_first(addresses, check, yes=wish.yes, masked=False)  # A forecast contains no values.
         execution = ask(addresses, lambda client: client.fork(execution_id, wish.from_step, **options))
         show_changed([(execution.id, execution)], as_json=as_json)
         return

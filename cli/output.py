@@ -406,6 +406,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
                 [(name, value_text(value)) for name, value in execution.node_results.items()],
             )
         )
+    if any(step.in_doubt for step in execution.steps or ()):
+        note(f"a write is in doubt, and may have taken effect: thaiyyal-node why {execution.id}")
     if held_steps(execution):
         note(f"look at what is held: thaiyyal-node debug {execution.id}")
     if execution.status == "completed":
@@ -475,6 +477,8 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
         result = step.error.message if step.error else step.waits_for or ""
     if is_held(step.waits_for):
         result = f"held at {step.waits_for}"
+    if step.in_doubt:
+        result = f"in doubt: {result or 'it may have taken effect'}"
     return (
         Text(SYMBOLS.get(step.status, "·"), style=COLOURS.get(step.status, "")),
         step.id + path,

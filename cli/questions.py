@@ -25,11 +25,14 @@ def ask(
     *,
     retry: RetrySettings | None = None,
     token: str | None = None,
+    masked: bool = False,
 ) -> T:
     """Run one question against the first node that answers. A call that is held goes by `held_options`."""
 
     async def with_client(when_held: WhenHeld) -> T:
-        async with connected(addresses, token=token, retry=retry, when_held=when_held) as client:
+        async with connected(
+            addresses, token=token, retry=retry, when_held=when_held, masked=masked
+        ) as client:
             return await question(client)
 
     with told_waits() as when_held:

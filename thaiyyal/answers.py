@@ -60,6 +60,20 @@ class Step:
     waits_for: str | None = None
     usage: Usage | None = None
     child: str | None = None  # the execution that it has started; only in a moment
+    in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    """A write that is in doubt, or that a retry or redrive would send. It may belong to a child execution."""
+
+    execution_id: str
+    step: str
+    path: tuple[int, ...]
+    in_doubt: bool
+    key: str | None = None  # the idempotency key under which it may have taken effect
+    retry_key: str | None = None  # the key that a retry would send; None if it is not sent again
+    resolve: str | None = None  # the command that supplies its result
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +225,11 @@ def known(kind: type[T], item: Mapping[str, Any]) -> T:
     """The dataclass from an object; fields of a newer server are left out."""
     names = kind.__dataclass_fields__  # type: ignore[attr-defined]
     return kind(**{name: value for name, value in item.items() if name in names})
+
+
+def writes_of(item: Mapping[str, Any]) -> tuple[Write, ...]:
+    """Return the `writes` of a `why` response or a dead letter. Lists and nodes of release 0.22.0 have none."""
+    return tuple(known(Write, {**write, "path": tuple(write["path"])}) for write in item.get("writes", ()))
 
 
 def execution_of(item: Mapping[str, Any]) -> Execution:

@@ -102,7 +102,8 @@ class BreakpointCalls:
         by: str = "",
     ) -> Execution:
         """Let a held step run: in every round that is held, or in that of `path`; without `step` all that are held.
-        `input` is what one step gets in place of what it would get.
+        `input` is what one step gets in place of what it would get. A write then gets a new idempotency key, even if it
+        is in doubt.
 
         `conflict` where nothing is held, or the input cannot be edited; the text says why.
         """

@@ -234,15 +234,24 @@ class Client:
         when_held: WhenHeld | None = None,
         why: str | None = None,
         consistency: Literal["strong"] | None = None,
+        masked: bool = False,
     ) -> None:
         """`token`: without one THAIYYAL_API_TOKEN, the login of `thaiyyal-node login`, or what a node of this machine
         has written for its own user.
         `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://.
         `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised.
         `why`: the reason for which it looks at marked data; it is recorded with each read.
-        `consistency`: `strong` has the leader answer every read; else, with several regions, a near replica does."""
+        `consistency`: `strong` has the leader answer every read; else, with several regions, a near replica does.
+        `masked`: responses have masks instead of personal data, so that no read of it is recorded."""
         self._connection = Connection(
-            addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why, consistency=consistency
+            addresses,
+            token=token,
+            tenant=tenant,
+            ca=ca,
+            retry=retry,
+            why=why,
+            consistency=consistency,
+            masked=masked,
         )
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self._graphql = GraphQLCalls(self._connection)
@@ -393,7 +402,10 @@ class Client:
         return execution_of(await self._connection.call("POST", path, body={"reason": reason}))
 
     async def why(self, execution_id: str) -> Mapping[str, Any]:
-        """Why each of its steps does not go on, and what would change it: `{"text", "to_change", "reasons": […]}`."""
+        """Why each of its steps does not go on, and what would change it: `{"text", "to_change", "reasons": […]}`.
+
+        `writes` lists the in-doubt writes, and the writes that a retry would send with their idempotency keys.
+        """
         return _mapping(await self._connection.call("GET", f"/v1/executions/{_segment(execution_id)}/why"))
 
     async def usage(
@@ -482,11 +494,11 @@ class Client:
         return await self._operate(execution_id, "resume", reason=reason, by=by)
 
     async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """End it now, with the executions that it waits for; what runs is stopped, and its results are dropped."""
+        """End the execution and the children that it waits for now. Interrupted writes are recorded as in doubt."""
         return await self._operate(execution_id, "terminate", reason=reason, by=by)
 
     async def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Bring a failed execution back: what did not succeed runs again."""
+        """Continue a failed execution from its unfinished steps. An in-doubt write keeps its idempotency key."""
         return await self._operate(execution_id, "retry", reason=reason, by=by)
 
     async def skip(
@@ -538,6 +550,8 @@ class Client:
 
         `inputs` replace its inputs, `results` some results (`{"discount[2]": …}`), `workflow` or `version` its
         definition; `paused` starts it held. With `dry_run` nothing starts: the answer says what is kept and what runs.
+
+        A fork has its own idempotency keys, so the dry run's `writes_again` may take effect twice.
         """
         options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
         return await forks.fork(self._connection, execution_id, from_step, dry_run=dry_run, **options)
@@ -889,6 +903,7 @@ class SyncClient:
         when_held: WhenHeld | None = None,
         why: str | None = None,
         consistency: Literal["strong"] | None = None,
+        masked: bool = False,
     ) -> None:
         """See Client."""
         self._client = Client(
@@ -900,6 +915,7 @@ class SyncClient:
             when_held=when_held,
             why=why,
             consistency=consistency,
+            masked=masked,
         )
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="thaiyyal-client", daemon=True)

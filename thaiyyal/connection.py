@@ -95,6 +95,7 @@ class Connection:
         retry: RetrySettings | None,
         why: str | None = None,
         consistency: str | None = None,
+        masked: bool = False,
     ) -> None:
         """See Client."""
         given = [addresses] if isinstance(addresses, str) else list(addresses)
@@ -102,7 +103,7 @@ class Connection:
             raise ValueError("give at least one address")
         self._retry = retry or RetrySettings()
         self._addresses = Addresses([normal_address(address) for address in given], self._retry.rest_s)
-        self._ways = Ways(token, tenant, ca, why, consistency)
+        self._ways = Ways(token, tenant, ca, why, consistency, masked=masked)
         self._follows = self._retry.elsewhere and os.environ.get("THAIYYAL_ELSEWHERE", "") not in (
             "0",
             "false",

@@ -46,6 +46,7 @@ class ForecastStep:
     given: bool = False
     certain: bool = True
     event: int | None = None
+    in_doubt: bool = False  # the write, or a write of the step's child, is in doubt in the origin
 
 
 @dataclass(frozen=True, slots=True)

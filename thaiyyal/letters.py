@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import quote, urlencode
 
-from thaiyyal.answers import Execution, execution_of
+from thaiyyal.answers import Execution, Write, execution_of, writes_of
 from thaiyyal.connection import Connection
 from thaiyyal.uploads import sent_ahead
 
@@ -54,6 +54,8 @@ class DeadLetter:
     inputs: Mapping[str, Any] | None = None
     item: Any = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
+    writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +113,8 @@ class LetterCalls:
     async def redrive(self, letter_id: str, *, input: Any = _NOTHING) -> Execution:
         """Try its step again, attempts counted anew; `input` is what the step gets in place of what it had.
 
-        `conflict` where the input cannot be edited; the text says why.
+        A write that is in doubt keeps its idempotency key, unless you edit the input: it may then take effect twice.
+        The error is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
         """
         body = None if input is _NOTHING else {"input": await sent_ahead(self._connection, input)}
         return await self._change(letter_id, "redrive", body)
@@ -225,6 +228,9 @@ def _path(letter_id: str) -> str:
 def _letter(item: Mapping[str, Any]) -> DeadLetter:
     known = {name: item[name] for name in DeadLetter.__dataclass_fields__ if name in item}
     known["path"], known["errors"] = tuple(item["path"]), tuple(item["errors"])
+    known["writes"] = writes_of(item)
+    # Release 0.22.0 reports a doubt only through the error code.
+    known.setdefault("in_doubt", item["error"].get("code") == "outcome_unknown")
     return DeadLetter(**known | {"raw": item})
 
 

@@ -71,6 +71,8 @@ class Ways:
         ca: str | os.PathLike[str] | None,
         why: str | None = None,
         consistency: str | None = None,
+        *,
+        masked: bool = False,
     ) -> None:
         """Without them: the environment's THAIYYAL_API_TOKEN, THAIYYAL_TENANT, THAIYYAL_CA. Raises CaUnreadable.
 
@@ -82,6 +84,7 @@ class Ways:
         ca = ca or environment.get("THAIYYAL_CA") or None
         self._ssl: ssl.SSLContext | bool = True if ca is None else _trusting(ca)
         self._reason = {"X-Thaiyyal-Reason": quote(why, safe="")} if why else {}
+        self._masks = {"X-Thaiyyal-Masks": "all"} if masked else {}
         consistency = consistency or environment.get("THAIYYAL_CONSISTENCY") or None
         if consistency not in (None, "strong"):
             raise ConsistencyUnknown(
@@ -152,7 +155,7 @@ class Ways:
             None if urlsplit(address).path else local_access(address)
         )  # below a path is a proxy, and no node
         headers = {} if self._tenant is None else {"X-Thaiyyal-Tenant": self._tenant}
-        headers |= self._reason | self._consistency
+        headers |= self._reason | self._masks | self._consistency
         login = None if self._token else login_for(address)
         if login is not None and login.is_over and local is not None:
             login = None

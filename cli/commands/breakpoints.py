@@ -6,6 +6,7 @@ A breakpoint ends after its time, and holds only so many executions at once. Wha
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import click
@@ -17,10 +18,11 @@ from cli.files import json_value
 from cli.forks import round_option
 from cli.held import held_options
 from cli.held_steps import clock_text
-from cli.options import Duration, Group, json_option, node_option
+from cli.options import Duration, Group, json_option, node_option, yes_option
 from cli.output import note, out_console, print_json, print_table
 from cli.questions import ask
 from cli.reasons import why_option
+from cli.write_advice import breakpoint_warning, warn_first
 from thaiyyal.breakpoints import Breakpoint
 from thaiyyal.client import ApiError
 
@@ -181,6 +183,7 @@ def remove_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> N
 @click.argument("step", required=False)
 @round_option("Of a STEP inside loops: only this round.")
 @click.option("--input", "edited", metavar="JSON", help="What the step gets; @FILE, - for standard input.")
+@yes_option
 @reason_option
 @by_option
 @held_options
@@ -191,15 +194,21 @@ def continue_command(
     step: str | None,
     path: tuple[int, ...] | None,
     edited: str | None,
+    yes: bool,
     reason: str,
     by: str,
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Let the held steps of an execution run, or one of them."""
+    """Let the held steps of an execution run, or one of them.
+
+    With --input, a write gets a new idempotency key, so the command warns first if it may then take effect twice.
+    """
     if path is not None and step is None:
         raise click.UsageError("--path is that of a step: say which")
     options: dict[str, Any] = {} if edited is None else {"input": json_value(edited, "--input")}
+    if edited is not None:
+        warn_first(addresses, partial(breakpoint_warning, execution_id, step, path), yes=yes)
     execution = ask(
         addresses,
         lambda client: client.breakpoints.go_on(

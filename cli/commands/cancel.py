@@ -1,4 +1,8 @@
-"""Cancel executions. Durable when the command returns: nothing more is started."""
+"""Cancel executions.
+
+No further step starts once the command returns. An execution stays `cancelling` until its running writes have finished,
+and stores their results. Use `terminate` to stop it immediately.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ import click
 from cli.changes import change_each, ids_argument, reason_option, show_changed
 from cli.held import held_options
 from cli.options import json_option, node_option
+from cli.write_advice import note_in_doubt
 
 SECTION = "Look at executions"
 ORDER = 70
@@ -20,4 +25,5 @@ ORDER = 70
 @json_option
 def command(execution_ids: tuple[str, ...], reason: str, addresses: list[str], as_json: bool) -> None:
     answers = change_each(addresses, execution_ids, lambda client, id: client.cancel(id, reason=reason))
+    note_in_doubt(addresses, execution_ids)
     show_changed(answers, as_json=as_json)

@@ -29,6 +29,7 @@ from cli.output import (
 )
 from cli.questions import ask
 from cli.reasons import why_option
+from cli.write_advice import redrive_warning, warn_first, write_lines
 from thaiyyal.client import Client, Execution
 from thaiyyal.letters import DeadLetter, LetterChanges, LetterGroup
 
@@ -115,6 +116,9 @@ def _print_letters(letters: tuple[DeadLetter, ...]) -> None:
         ],
         drops=("TRIES", "QUEUE", "GROUP", "EXECUTION", "SINCE"),
     )
+    if in_doubt := [letter.id for letter in letters if letter.in_doubt]:
+        note(f"in doubt, and may have taken effect: {', '.join(in_doubt)}")
+        note(f"details: thaiyyal-node dead-letters show {in_doubt[0]}")
 
 
 def _step(letter: DeadLetter) -> str:
@@ -167,7 +171,7 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
 @node_option
 @json_option
 def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
-    """Show one with its last errors and what its step gets."""
+    """Show a dead letter with its errors, its input, its in-doubt writes and the writes that a redrive would send."""
     letter = ask(addresses, lambda client: client.dead_letters.get(letter_id, inputs=True))
     if as_json:
         print_json(dict(letter.raw))
@@ -201,7 +205,13 @@ def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
     out_console().print(letter.id, style="bold")
     for name, text in rows:
         click.echo(f"{name:<16} {shown(text)}")
-    note(f"again: thaiyyal-node dead-letters redrive {letter.id}")
+    if letter.in_doubt and not any(write.in_doubt for write in letter.writes):
+        click.echo(f"in doubt: {shown(_step(letter))} may have taken effect")
+    for line in write_lines(letter.writes, letter.execution_id, verb="redrive"):
+        click.echo(line)
+    note(f"to run it again: thaiyyal-node dead-letters redrive {letter.id}")
+    if not letter.value_refused_because:
+        note(f"to supply its result: thaiyyal-node dead-letters resolve {letter.id} --value JSON")
 
 
 _ids = click.argument("letter_ids", metavar="[ID]...", nargs=-1)
@@ -233,7 +243,8 @@ def redrive_command(
 ) -> None:
     """Try steps again: those named, or all that match.
 
-    Each is tried under a new generation of its idempotency key, its attempts counted anew.
+    The attempt count is reset. A write that is in doubt keeps its idempotency key, and a refused write gets a new one.
+    With --input, the key is always new, so the command warns first if a write may then take effect twice.
     """
     options: dict[str, Any] = {}
     if edited is not None:
@@ -241,6 +252,12 @@ def redrive_command(
             raise click.UsageError("--input goes with exactly one ID")
         options["input"] = json_value(edited, "--input")
     _check_choice(letter_ids, filters, everything=everything, dry_run=dry_run)
+
+    async def check(client: Client) -> str:
+        return redrive_warning(await client.dead_letters.get(letter_ids[0]))
+
+    if edited is not None:
+        warn_first(addresses, check, yes=yes)
     if letter_ids:
         _change_each(
             addresses, letter_ids, lambda client, id: client.dead_letters.redrive(id, **options), as_json
@@ -260,7 +277,7 @@ def redrive_command(
 @node_option
 @json_option
 def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bool) -> None:
-    """Take a value as the result of a step, and go on without it."""
+    """Supply the result of a step instead of running it again, such as an in-doubt write that took effect."""
     value = json_value(text, "--value")
     _change_each(addresses, (letter_id,), lambda client, id: client.dead_letters.resolve(id, value), as_json)
 

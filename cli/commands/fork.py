@@ -1,4 +1,8 @@
-"""Start a new execution with what another one had before STEP, or --at an event; that one is kept."""
+"""Start a new execution that reuses the results of another one up to STEP, or up to the event --at.
+
+The fork has its own idempotency keys, so a write that it repeats may take effect twice. The command warns about such
+writes first, and asks for confirmation on a terminal. The original execution does not change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Skip a step that waits or has failed: a value is taken as its result."""
+"""Skip a step that waits or has failed: a value is taken as its result.
+
+The step does not run. Use this command to resolve an in-doubt write after you have confirmed that it took effect.
+"""
 
 from __future__ import annotations
 

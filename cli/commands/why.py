@@ -1,4 +1,8 @@
-"""Tell why an execution does not go on, step by step, what its steps were refused, and what would change it."""
+"""Explain why an execution is waiting or has failed, and what you can do about it.
+
+The output also lists denied access, in-doubt writes, and the writes that a retry would send with their
+idempotency keys.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +14,8 @@ from cli.options import json_option, node_option
 from cli.output import one_line, out_console, print_json, shown, status_text
 from cli.questions import ask
 from cli.reasons import why_option
+from cli.write_advice import write_lines
+from thaiyyal.answers import writes_of
 
 SECTION = "Look at executions"
 ORDER = 90
@@ -37,8 +43,19 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
         click.echo(f"{step}: {shown(reason['text'])} ({reason['code']})")
         if reason["to_change"]:
             click.echo(f"  to change it: {with_node(reason['to_change'])}")
+        if letter_id := reason["detail"].get("dead_letter"):
+            click.echo(
+                with_node(
+                    f"  or supply its result: thaiyyal-node dead-letters resolve {letter_id} --value JSON"
+                )
+            )
     if why["more"]:
         click.echo(f"and {why['more']} more")
+    verb = "retry" if why["status"] == "failed" else "retry or redrive"
+    for line in write_lines(
+        writes_of(why), why["execution_id"], verb=verb, has_more=why.get("more_writes", False)
+    ):
+        click.echo(line)
     if any(reason["code"] == BREAKPOINT for reason in why["reasons"]):
         click.echo(
             with_node(f"to look, and to continue, skip or fork: thaiyyal-node debug {why['execution_id']}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 from typing import Final
@@ -20,8 +21,9 @@ from cli.dap.leases import Leases, Terms, lease_s_max
 from cli.dap.surroundings import Surroundings
 from cli.dap.variables import RESULT, Numbers, Shelf, Way, part_named
 from cli.debug.wording import escaped
+from cli.write_advice import breakpoint_warning
 from thaiyyal.breakpoints import HeldStep
-from thaiyyal.client import ApiError, Client, RetrySettings
+from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 from workflow.values import to_json
 
 LOOK_EVERY_S: Final = 0.5
@@ -270,6 +272,11 @@ class Attaching:
         way = around.to(part_named(await hold.value(spot, around), asked.name))
         request.answer(**self._shelf.described(way, await hold.change(spot, way, asked.value)))
         self._editor.say(f"{_name(hold)} gets the changed input when it is continued")
+        assert self._client is not None
+        held = hold.held
+        with suppress(ClientError):  # The request has already been answered.
+            if warning := await breakpoint_warning(held.execution_id, held.step, held.path, self._client):
+                self._editor.say(f"warning: {warning}", "important")
 
     async def _continue(self, request: Request) -> None:
         """An input that the cluster refuses is dropped, and the step stays held."""

@@ -39,6 +39,7 @@ from cli.forks import Wish, fork, fork_options
 from cli.hints import with_node
 from cli.output import note, print_json_line
 from cli.questions import IMPATIENT, ask
+from cli.write_advice import warn_first
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
 from workflow.source import encoding_of
 
@@ -171,6 +172,8 @@ class Dialogue:
         if isinstance(order, LetGo):
             self._need_cluster(order.what)
             id, value = stepper.place.execution, held.value_of(order)
+            if "input" in value:
+                warn_first(self._addresses, lambda client: held.edit_warning(client, id, order), yes=False)
             reply = ask(self._addresses, lambda client: held.let_go(client, id, order, value))
         elif order == "out":
             reply = ask_about(self._addresses, self._bundle, stepper.out)

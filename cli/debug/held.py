@@ -13,6 +13,7 @@ from cli.debug.stepper import Reply, Stepper
 from cli.files import json_value
 from cli.held_steps import BREAKPOINT, held_steps, held_text
 from cli.output import some
+from cli.write_advice import breakpoint_warning
 from thaiyyal.client import Client
 from thaiyyal.moments import Moment
 
@@ -46,6 +47,15 @@ def value_of(order: LetGo) -> dict[str, Any]:
         return {}
     text = f"@{os.path.expanduser(order.value[1:])}" if order.value.startswith("@") else order.value
     return {order.option.removeprefix("--"): json_value(text, order.option)}
+
+
+async def edit_warning(client: Client, execution_id: str, order: LetGo) -> str:
+    """Return the warning for `continue --input`, or "" if the edit cannot repeat a write. Raises CannotDo."""
+    held = [Named(step.id, step.path) for step in held_steps(await client.get(execution_id, steps=True))]
+    if not held:
+        return ""
+    [one] = _meant(held, order)
+    return await breakpoint_warning(execution_id, one.step, one.path, client)
 
 
 async def let_go(client: Client, execution_id: str, order: LetGo, value: dict[str, Any]) -> Reply:

@@ -40,7 +40,7 @@ CODES: Final = frozenset(
     seal_broken secret_denied secret_missing secret_place_invalid secret_unusable step_failed step_refused
     store_unavailable store_unknown sub_workflow_failed subject_invalid task_too_large task_unreadable terminated
     timeout too_deep too_many_items unknown_step_type url_refused value_too_large worker_lost workflow_not_found
-    wrong_type command_failed connection_lost partly_written ConnectionFailed StepFailed $sample_missing
+    wrong_type command_failed connection_lost partly_written cannot_continue ConnectionFailed StepFailed $sample_missing
     """.split()  # noqa: SIM905
     + [
         name

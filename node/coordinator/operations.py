@@ -122,6 +122,7 @@ class SentBefore(Struct, frozen=True, array_like=True):
     step: str
     path: tuple[int, ...]
     event: int | None
+    in_doubt: bool = False  # the write, or a write of the child, is in doubt in the origin
 
 
 class Forecast(Struct, frozen=True, array_like=True):

@@ -21,6 +21,7 @@ from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.unlocking import closed_class
 from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.leader.write_report import report_writes, with_steps_in_doubt
 from node.coordinator.operations import Forecast, Fork
 from node.coordinator.replay.forking.flows import place_named
 from node.coordinator.replay.forking.job import ForecastRecord, Made, MakeFork
@@ -161,13 +162,17 @@ async def _made_before(coordinator: Coordinator, id: str) -> ExecutionView | Non
 
 async def forecast(coordinator: Coordinator, id: str, operation: Fork) -> Forecast:
     """What `fork` would do; it is refused for the same reasons, but for a want of room. Nothing changes."""
-    origin, plan = await _origin(coordinator, id, operation)
-    x, plan, _, made, compiled = await _prepare(coordinator, origin, plan, operation)
+    origin, own_plan = await _origin(coordinator, id, operation)
+    x, plan, _, made, compiled = await _prepare(coordinator, origin, own_plan, operation)
     if compiled is None:
         await definition_again(coordinator, origin, plan)
     if made is not None:
-        return made.forecast
-    return await coordinator.replays.ask(ForecastRecord(id, encode_execution(x), list(operation.results)))
+        found = made.forecast
+    else:
+        found = await coordinator.replays.ask(
+            ForecastRecord(id, encode_execution(x), list(operation.results))
+        )
+    return with_steps_in_doubt(found, await report_writes(coordinator, origin, Program(own_plan)))
 
 
 async def _origin(coordinator: Coordinator, id: str, operation: Fork) -> tuple[Execution, ControlPlan]:

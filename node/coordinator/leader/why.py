@@ -21,9 +21,10 @@ from node.coordinator.leader.why_regions import OR_PREFER, lack_of_region
 from node.coordinator.operations import QueueView, QueueViewInRegions, Reason, Status, Why
 from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
+from node.coordinator.run.doubts import in_doubt_write
+from node.coordinator.run.retry_tracking import child_link
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
-from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.budgets import budget_id, how_to_raise
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.members import Member
@@ -259,7 +260,7 @@ def _of_attempt(
     if stage == Stage.BREAKER:
         return _of_breaker(state, attempt, view, reason)
     if attempt.stop is not None and attempt.stop.by:
-        return _of_breakpoint(state, x, scope, attempt.stop, since)
+        return _of_breakpoint(state, x, program, scope, attempt)
     if stage == Stage.TIMER:
         clock = "wall clock" if attempt.wall else "cluster time"
         text = f"a timer until {moment(attempt.due)} ({clock}), in {_span(attempt.due - view.now)}"
@@ -361,8 +362,16 @@ def _command(words: str, name: str, options: str = "") -> str:
     return " ".join(part for part in ("thaiyyal-node", words, *rest) if part)
 
 
-def _of_breakpoint(state: State, x: Execution, scope: Scope, stop: Stopped, since: float) -> Reason:
+def _of_breakpoint(state: State, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> Reason:
     """It goes on by itself when the last of those that hold it ends."""
+    stop, since = attempt.stop, attempt.since
+    assert stop is not None, "the caller has checked"
+    detail: dict[str, object] = {"breakpoint": stop.by[0], "breakpoints": list(stop.by)}
+    # Clients warn with these two fields before an edited input changes the key or replaces the child.
+    if in_doubt_write(x, program, scope, attempt.segment) is not None:
+        detail["in_doubt"] = True
+    if (link := child_link(x, program, attempt.segment, scope.path)) is not None:
+        detail["child"] = link.execution_id
     until = max(state.breakpoints[x.tenant, id].expires_at for id in stop.by)
     return Reason(
         step=stop.step,
@@ -372,7 +381,7 @@ def _of_breakpoint(state: State, x: Execution, scope: Scope, stop: Stopped, sinc
         since=since,
         until=until,
         to_change=f"thaiyyal-node debug {x.id}",
-        detail={"breakpoint": stop.by[0], "breakpoints": list(stop.by)},
+        detail=detail,
     )
 
 

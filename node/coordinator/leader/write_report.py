@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.operations import Why, WriteView
+from node.coordinator.operations import Forecast, Why, WriteView
 from node.coordinator.run.doubts import in_doubt_write, key_suffix
 from node.coordinator.run.legacy_retries import with_retry_state
 from node.coordinator.run.loop_progress import is_loop
@@ -34,8 +34,11 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 WRITES_MAX: Final = 100
+_NAMES_MAX: Final = 8
 CHILDREN_MAX: Final = 100
 """The number of child executions that one report reads."""
+
+Place = tuple[str, tuple[int, ...]]  # (step ID, loop path)
 
 
 class WriteReport(NamedTuple):
@@ -43,12 +46,14 @@ class WriteReport(NamedTuple):
 
     writes: list[WriteView]
     is_partial: bool
+    steps_in_doubt: set[Place]  # the execution's own steps that have an in-doubt write, perhaps in a child
 
 
 class _Child(NamedTuple):
     parent_id: str
     link: ChildLink
     is_continued: bool  # a retry of the parent would continue it
+    root_step: Place  # the step of the reported execution that leads to this child
 
 
 async def report_writes(
@@ -57,10 +62,11 @@ async def report_writes(
     """Return the report of an execution, or only of the step that waits as `letter`."""
     root = _ExecutionWrites(coordinator.state, x, program, is_retried=x.status == "failed", letter=letter)
     writes, children = root.writes(), deque(root.children())
+    steps_in_doubt = root.steps_in_doubt()
     for _ in range(CHILDREN_MAX):
         if not children:
             break
-        parent_id, link, is_continued = children.popleft()
+        parent_id, link, is_continued, root_step = children.popleft()
         try:
             child, plan = await coordinator.live_or_ended(link.execution_id)
         except (NotFound, Forbidden):  # It has expired, or the caller may not read it.
@@ -68,13 +74,16 @@ async def report_writes(
                 writes.append(
                     WriteView(execution_id=parent_id, step=link.step, path=link.path, in_doubt=True)
                 )
+                steps_in_doubt.add(root_step)
             continue
         is_retried = is_continued and child.status in ("failed", "cancelled")
         found = _ExecutionWrites(coordinator.state, child, Program(plan), is_retried=is_retried)
         writes += found.writes()
-        children += found.children()
+        children += found.children(root_step)
+        if found.steps_in_doubt():
+            steps_in_doubt.add(root_step)
     writes.sort(key=lambda write: not write.in_doubt)
-    return WriteReport(writes[:WRITES_MAX], len(writes) > WRITES_MAX or bool(children))
+    return WriteReport(writes[:WRITES_MAX], len(writes) > WRITES_MAX or bool(children), steps_in_doubt)
 
 
 def with_writes(why: Why, report: WriteReport) -> Why:
@@ -89,6 +98,27 @@ def with_writes(why: Why, report: WriteReport) -> Why:
         subject = f"write {name} is" if len(in_doubt) == 1 else f"write {name} and others are"
         text = f"{text.rstrip('.')}. The {subject} in doubt and may have taken effect."
     return replace(why, text=text, writes=report.writes, has_more_writes=report.is_partial)
+
+
+def with_steps_in_doubt(forecast: Forecast, report: WriteReport) -> Forecast:
+    """Flag the writes that a fork would repeat and that are in doubt in its origin."""
+    writes = [
+        replace(write, in_doubt=(write.step, write.path) in report.steps_in_doubt)
+        for write in forecast.writes_again
+    ]
+    lines = (
+        ["the fork has its own idempotency keys, so a service cannot detect a repeated write"]
+        if writes
+        else []
+    )
+    if names := [
+        write.step + "".join(f"[{index}]" for index in write.path) for write in writes if write.in_doubt
+    ]:
+        more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+        lines.append(
+            f"in doubt in the origin, and may have taken effect: {', '.join(names[:_NAMES_MAX])}{more}"
+        )
+    return replace(forecast, writes_again=writes, lines=[*forecast.lines, *lines])
 
 
 class _ExecutionWrites:
@@ -113,10 +143,14 @@ class _ExecutionWrites:
         """Return at most one more than `WRITES_MAX`."""
         return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
 
-    def children(self) -> list[_Child]:
+    def steps_in_doubt(self) -> set[Place]:
+        """Return the steps whose own write is in doubt."""
+        return {(write.step, write.path) for write in self._entries.in_doubt.values()}
+
+    def children(self, root_step: Place | None = None) -> list[_Child]:
         """Return the children, those that may be in doubt first. A separate retry can put any other one in doubt."""
         found = [
-            _Child(self._x.id, link, self._runs_again(key, link))
+            _Child(self._x.id, link, self._runs_again(key, link), root_step or (link.step, link.path))
             for key, link in self._entries.children.items()
             if self._is_selected is None or self._is_selected(link)
         ]

@@ -35,7 +35,10 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "The last ones, oldest first.",
             },
             "attempts": {**COUNT, "description": "Since the start, or the last redrive."},
-            "generation": {**COUNT, "description": "Of the idempotency key: how often it was redriven."},
+            "generation": {
+                **COUNT,
+                "description": "The number of redrives that changed the idempotency key.",
+            },
             "time": {**TIME, "description": "Since when it waits."},
             "expires_at": {**TIME_OR_NULL, "description": "When it is purged by its age; null: never."},
             "fingerprint": {"type": "string", "description": "The same for failures that are alike."},

@@ -139,7 +139,9 @@ class GetLetter(Question[LetterView], frozen=True, tag=3):
             inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
             view = replace(view, inputs=inputs, item=item)
         writes = (await report_writes(leader, x, program, letter)).writes
-        return replace(view, writes=writes, in_doubt=any(write.in_doubt for write in writes))
+        # Below feature level 20 the report is empty, but the letter's error still shows the doubt of its own write.
+        is_own_doubt = view.in_doubt and program.writes[letter.segment]
+        return replace(view, writes=writes, in_doubt=is_own_doubt or any(write.in_doubt for write in writes))
 
 
 class PreviewLetters(Question[LetterChanges], frozen=True, tag=4):

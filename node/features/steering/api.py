@@ -204,14 +204,17 @@ async def resume(call: Call) -> AnyReply:
     row="executions id",
 )
 async def terminate(call: Call) -> AnyReply:
-    """End it now, with the executions that it waits for; what runs is stopped and its results are dropped."""
+    """End the execution and the children that it waits for immediately. Interrupted writes are recorded as in doubt."""
     fields = await call.read(OperationBody)
     return await _operate(call, Terminate(fields.by, fields.reason), fields.key)
 
 
 @_operation("POST /v1/executions/{id}/retry", "retryExecution")
 async def retry(call: Call) -> AnyReply:
-    """Bring a failed execution back; what did not succeed runs again under a new generation of its keys."""
+    """Continue a failed execution from its unfinished steps.
+
+    A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again.
+    """
     fields = await call.read(OperationBody)
     return await _operate(call, Retry(fields.by, fields.reason), fields.key)
 
@@ -385,7 +388,9 @@ SCHEMAS: Final[dict[str, Json]] = {
                 {"certain": _FLAG, "expected": _FLAG},
             ),
             "writes_again": _places(
-                "Writes and children of `runs` that the origin had too.", {"event": _EVENT}
+                "Writes and children of `runs` that the origin had too. The fork sends them under new keys. "
+                "`in_doubt`: the write, or a write of the child, is in doubt in the origin.",
+                {"event": _EVENT, "in_doubt": _FLAG},
             ),
             "counts": object_of(dict.fromkeys(("kept", "stale", "runs", "writes_again"), COUNT)),
             "lines": {"type": "array", "items": TEXT, "description": "The same for people."},

@@ -73,6 +73,9 @@ def inherited_loops(timeline: Timeline) -> list[Spawned]:
 
 
 def _unanswered(x: Execution, program: Program) -> Iterator[Place]:
+    if x.retry_state is not None:
+        yield from [(write.step, write.path) for write in x.retry_state.in_doubt.values()]
+        yield from [(link.step, link.path) for link in x.retry_state.children.values()]
     for scope in scopes_of(x):
         active = [segment for segment, attempt in scope.attempts.items() if attempt.stage == Stage.ACTIVE]
         yield from [(program.last_steps[each], scope.path) for each in (*active, *(scope.doubts or ()))]
