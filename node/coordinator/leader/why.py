@@ -23,6 +23,7 @@ from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.doubts import in_doubt_write
 from node.coordinator.run.retry_tracking import child_link
+from node.coordinator.run.loop_progress import CANNOT_CONTINUE
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.budgets import budget_id, how_to_raise
@@ -102,6 +103,8 @@ def explain_ended(x: Execution) -> Why:
         text += f": {x.error.message}"
     status: Status = x.status  # type: ignore[assignment]
     to_change = f"thaiyyal-node retry {x.id}" if status == "failed" else ""
+    if x.error is not None and x.error.code == CANNOT_CONTINUE:
+        to_change = ""  # A retry would fail in the same way. The error message names the alternatives.
     return Why(execution_id=x.id, status=status, text=text, to_change=to_change)
 
 
@@ -442,6 +445,8 @@ def _of_ready(
     if worker is not None:
         if ending:
             text = f"attempt {attempt.failures + 1} is being stopped at worker {worker}, and has not reported"
+            if program.writes[attempt.segment]:
+                text = f"the write is still running at worker {worker}, and the execution waits for its result"
             return reason("stopping", text, since=since, detail={"worker": worker})
         if store := view.waits_for(key):
             text = f"attempt {attempt.failures + 1} waits at worker {worker} for {store}"
