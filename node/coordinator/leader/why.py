@@ -22,8 +22,8 @@ from node.coordinator.operations import QueueView, QueueViewInRegions, Reason, S
 from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.doubts import in_doubt_write
-from node.coordinator.run.retry_tracking import child_link
 from node.coordinator.run.loop_progress import CANNOT_CONTINUE
+from node.coordinator.run.retry_tracking import child_link
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.budgets import budget_id, how_to_raise
@@ -446,7 +446,9 @@ def _of_ready(
         if ending:
             text = f"attempt {attempt.failures + 1} is being stopped at worker {worker}, and has not reported"
             if program.writes[attempt.segment]:
-                text = f"the write is still running at worker {worker}, and the execution waits for its result"
+                text = (
+                    f"the write is still running at worker {worker}, and the execution waits for its result"
+                )
             return reason("stopping", text, since=since, detail={"worker": worker})
         if store := view.waits_for(key):
             text = f"attempt {attempt.failures + 1} waits at worker {worker} for {store}"

@@ -169,7 +169,7 @@ class Program:
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
         self.first_steps: Final = tuple(plan.step_ids[segment.steps[0]] for segment in plan.segments)
         self.has_effects: Final = tuple(self._has_effects(segment) for segment in plan.segments)
-        """By segment: whether it, or a step in its loop, writes, starts a child or receives a signal."""
+        """Whether each segment, or a step in its loop, writes, starts a child or receives a signal."""
         self.series: list[Any] = [None] * len(plan.segments)
         """What the leader counts of each segment (figures.py)."""
         self.costs_s: Final = [UNKNOWN_COST_S] * len(plan.segments)
