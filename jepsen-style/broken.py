@@ -227,6 +227,13 @@ def no_floor() -> None:
     NearReads._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
 
 
+def new_child() -> None:
+    """Make a retried `sub_workflow` step start a new child, instead of continuing the existing one."""
+    from node.coordinator.run import children
+
+    children.child_link = lambda *_: None  # type: ignore[attr-defined]
+
+
 def one_copy() -> None:
     """A big value stays with the voter that took it, and the others fetch it only when somebody asks."""
     from node.cluster.payloads.service import PayloadService
@@ -253,6 +260,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
     "lost-tail": lost_tail,
     "lost-events": lost_events,
     "no-slots": no_slots,
+    "new-child": new_child,
     "no-attempt-check": no_attempt_check,
     "applied-twice": applied_twice,
     "early-acknowledgement": early_acknowledgement,

@@ -39,6 +39,7 @@ from workloads.effects import Effects
 from workloads.executions import Executions
 from workloads.history import History
 from workloads.membership import Membership
+from workloads.payments import Payments
 from workloads.placed import Placed
 from workloads.queue import Queue
 from workloads.reads import Reads
@@ -51,7 +52,7 @@ from workloads.verdicts import exit_status, word
 
 workers_max: Final = 100  # all hosts are in one /24
 _KINDS: Final[tuple[type[Workload], ...]] = (
-    Register, Executions, Effects, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
+    Register, Executions, Effects, Payments, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
 OF_REGIONS: Final[dict[str, type[Workload]]] = {

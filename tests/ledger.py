@@ -49,6 +49,7 @@ class Behaviour:
     delay_s: float = 0.0
     status: int = 200
     hangs: bool = False  # no answer until the sink is closed
+    applies_despite_error: bool = False  # The request takes effect even if `status` is 400 or higher.
 
 
 @dataclass(slots=True)
@@ -122,7 +123,7 @@ class Ledger:
         )
         behaviour = self.behave(attempt)
         number = 0
-        if behaviour.status >= 400:
+        if behaviour.status >= 400 and not behaviour.applies_despite_error:
             attempt = replace(attempt, is_first=False)
         elif key:
             number = self._applied.setdefault(key, len(self._applied) + 1)

@@ -16,7 +16,7 @@ from lab.network import LabRefused, Network, network
 from lab.nodes import ROOT, Nodes, NodeTrouble, wait_until
 from lab.shims import Shim, build
 
-OPTIONS: Final = ("--load", "lab_steps", "--slots", "1")
+OPTIONS: Final = ("--load", "lab_steps", "--slots", "1", "--allow-http", "--allow-private")
 FAR_LOG_ENTRIES: Final = 300  # a snapshot must reach another region before three newer ones have replaced it
 WHOLE_S: Final = 60.0  # two voters in a row that are new, each well for 10 s before it votes
 

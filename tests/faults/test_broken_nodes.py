@@ -14,6 +14,7 @@ BROKEN = {  # what a node does wrong -> the run that must see it, and whose verd
     "early-timer": ("--nodes 1 --faults none --time 5 --workloads timers", "timers"),
     "repeated-writes": ("--nodes 1 --faults none --time 8 --workloads register", "register"),
     "no-slots": ("--nodes 1 --faults none --time 5 --workloads queue", "queue"),
+    "new-child": ("--nodes 1 --faults none --time 20 --workloads payments", "payments"),
     "lost-events": ("--nodes 1 --faults none --time 5 --workloads history", "history"),
     "stale-reads": ("--nodes 3 --faults none --time 10 --workloads register", "register"),
     "wall-clock-lease": (

@@ -19,6 +19,9 @@ MIX = (
     "kill-leader,pause-leader,partition-leader,partition-one-way,kill-worker,lossy-network,clock-one,power-one,"
     "kill-writing"
 )
+PARTITIONS_AND_KILLS = (
+    "partition-halves,partition-leader,partition-workers,kill-leader,kill-random,kill-worker"
+)
 
 REGIONS = "--regions 2,2,1 --delays 80,150,200"
 OF_REGIONS = "region-lost,region-cut,region-slow"
@@ -32,6 +35,14 @@ def test_every_promise_holds_through_faults(which: str, tmp_path: Path) -> None:
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
     if left_out := [line for line in done.stdout.splitlines() if line.startswith("left out: ")]:
         pytest.skip(f"every promise held, but not everything was tried here; {'; '.join(left_out)}")
+
+
+@pytest.mark.timeout(900)
+def test_retried_payments_take_effect_once_under_partitions_and_kills(tmp_path: Path) -> None:
+    seed, time_s = (fresh_seed(), 300) if ENDURANCE else (1, 60)
+    options = f"--workloads payments --faults {PARTITIONS_AND_KILLS} --time {time_s} --seed {seed}"
+    done = run(tmp_path / "run", *options.split(), timeout_s=time_s + 300)
+    assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
 
 
 def test_every_promise_holds_when_the_region_of_the_leader_never_comes_back(
