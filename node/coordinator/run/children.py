@@ -224,11 +224,20 @@ def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Def
     scope = scope_at(x, program, parent.segment, parent.path)
     attempt = scope.attempts.get(parent.segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
+        if child.generation and may_be_in_doubt(child):
+            _note_doubt_of_separate_retry(t, x, child)
         return
     if child.stopped_by_parent and child.status == "cancelled" and not x.ending:
         continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
     else:
         deliver(t, x, program, scope, attempt, outcome_of(child, definition), may_be_in_doubt(child))
+
+
+def _note_doubt_of_separate_retry(t: Transition, x: Execution, child: Execution) -> None:
+    for link in x.retry_state.children.values() if x.retry_state is not None else ():
+        if link.execution_id == child.id and not link.may_be_in_doubt:
+            t.touch(x)
+            link.may_be_in_doubt = True
 
 
 def may_be_in_doubt(x: Execution) -> bool:

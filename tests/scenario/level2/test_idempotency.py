@@ -19,7 +19,8 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, NotFound
-from node.features.dead_letters.questions import ChangeLetter, GetLetter
+from node.features.dead_letters.questions import ChangeLetter, GetLetter, ListLetters
+from node.features.dead_letters.views import LetterFilter
 from tests.level2_rig import level2, results
 from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
@@ -355,6 +356,15 @@ async def test_the_dead_letter_of_a_parent_shows_the_doubt_of_its_child(node):
     await node.start(chain(call(DEAD_LETTER)))
     found = await letter(node)
     assert (found.in_doubt, summary(found.writes)) == (True, [("pay", True, "pay")])
+
+
+async def test_the_list_of_dead_letters_shows_the_doubt_of_a_child_that_was_retried_separately(node):
+    await node.register("child", chain(post("pay", "fail=402&then=504")))
+    started = await node.start(chain(call(DEAD_LETTER)))
+    assert not (await letter(node)).in_doubt
+    await retry(node, await child_of(node, started.id))
+    (listed,) = (await ListLetters(LetterFilter()).answer(node.engine)).items
+    assert listed.in_doubt
 
 
 # Cancel, terminate and signals
