@@ -17,8 +17,10 @@ from node.features.marks.recipes import Recipe, StepRecipe
 from node.features.marks.values import Resealer
 from node.values.marked import Classes, Lock
 from node.values.marking import classes_of_input, hidden_keys
+from node.values.policy_keys import masked_item_keys
 from node.values.references import array_of, fields_of, items_of, object_of, text_of_element
 from workflow import codec
+from workflow.level2.grammar import fields_read_in
 from workflow.messages import StepError
 
 _BY: Final = codec.encode("by")
@@ -139,7 +141,8 @@ class Record:
         kept.results = [await sealer.value(each, classes) for each in kept.results]
         if kept.spawn is not None:  # the unfinished round of a `while_loop`
             items = [await self._item(each, classes) for each in kept.spawn.items]
-            kept.spawn = replace(kept.spawn, items=items)
+            keys = masked_item_keys(kept.spawn.keys, lambda text, key: self._item_key(text, key, classes))
+            kept.spawn = replace(kept.spawn, items=items, keys=keys)
         if kept.outcome is not None and kept.outcome.startswith(RECEIVED):
             kept.outcome = RECEIVED + await self._signal(
                 kept.outcome.removeprefix(RECEIVED), self._recipe.classes
@@ -153,6 +156,15 @@ class Record:
         kept.begun_bytes = sum(map(bytes_begun, (kept.begun or {}).values()))
         if len(kept.digest) == _PLAIN_DIGEST_BYTES and self._has_marked_items(at):
             kept.digest = (sealer.tenants or self._hider).digest(kept.digest)
+
+    def _item_key(self, expression: str, key: str, item_classes: Classes) -> str:
+        """Mask the policy key of a loop item if personal data may have gone into it."""
+        marks = self._recipe.marks
+        is_personal = item_classes or any(
+            marks.inputs if field is None else classes_of_input(marks, codec.encode(field.step_id))
+            for _, field in fields_read_in(expression, ("inputs",))
+        )
+        return self._hider.mark("key", key) if is_personal and not key.startswith(_HIDDEN) else key
 
     async def _item(self, item: bytes, classes: Classes) -> bytes:
         """Encrypt the fields of a loop item one by one, because the coordinator adds a field to the object."""
