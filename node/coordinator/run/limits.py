@@ -1,4 +1,4 @@
-"""Limits by key: who gets a slot of `concurrency` next, and when `rate` lets a step go."""
+"""Applies `concurrency` and `rate` limits: assigns slots to waiters, and delays steps that exceed their rate."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def _rate_key(x: Execution, scope: Scope, rule: RateRule) -> tuple[str, str]:
 
 
 def settle_slots(t: Transition) -> None:
-    """The end of a batch: index what has changed, and let in who waits, for each key in its order."""
+    """Update the slot index at the end of a batch, and admit the waiters of each key that has changed."""
     state = t.state
     while t.slots_of or t.without_rate or t.keys_to_settle:
         refused, t.without_rate = t.without_rate, []
@@ -172,7 +172,7 @@ def _admit(t: Transition, candidate: _Candidate) -> None:
 
 
 def let_in(t: Transition, key: SlotKey) -> None:
-    """Give free slots to who waits. Those that are let in are seen by the next look at what was touched."""
+    """Assign the free slots of a key to its waiters. The next pass of `settle_slots` adds them to the index."""
     state = t.state
     if state.level >= LEVEL_0_23:
         _lend(t, key)
@@ -197,7 +197,7 @@ def let_in(t: Transition, key: SlotKey) -> None:
             elif not _cancel_oldest(t, key, x, rule):
                 return
         else:
-            return  # who waits behind it may not pass
+            return  # later waiters must not pass this one
 
 
 def _lend(t: Transition, key: SlotKey) -> None:
@@ -235,7 +235,7 @@ def _is_awaited(state: State, x: Execution, ancestor_id: str) -> bool:
 
 
 def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """To an attempt that waits for one."""
+    """Give a slot to an attempt that waits for one."""
     t.touch(x, LetIn(t.now, None, attempt.segment, scope.path))
     t.unpark(x, scope, attempt, fired=True)
     attempt.since = t.now
@@ -259,15 +259,22 @@ def _is_in_scope(x: Execution, by: Execution, rule: SlotRule | Starter) -> bool:
     """Return whether `x` has the workflow or the trigger of `by`, or the rule covers the whole tenant."""
     if isinstance(rule, SlotRule) and rule.scope == "tenant":
         return True
-    if x.starter and by.starter and (x.starter.table, x.starter.name) == (by.starter.table, by.starter.name):
-        return True
-    return workflow_name(x.workflow_id, x.plan) == workflow_name(by.workflow_id, by.plan)
+    is_same_workflow = workflow_name(x.workflow_id, x.plan) == workflow_name(by.workflow_id, by.plan)
+    return is_same_workflow or _has_same_trigger(x, by)
+
+
+def _has_same_trigger(x: Execution, other: Execution) -> bool:
+    if x.starter is None or other.starter is None:
+        return False
+    return (x.starter.table, x.starter.name) == (other.starter.table, other.starter.name)
 
 
 def _may_cancel(state: State, key: SlotKey, holder: Holder, x: Execution, by: Execution) -> bool:
     """Return whether `cancel_oldest` may cancel `x`. It must not be an ancestor of `by`, and must free a slot."""
     if any(ancestor.id == x.id for ancestor in by.ancestors or ()):
         return False
+    if x.starter is not None and x.starter.is_backlog and _has_same_trigger(x, by):
+        return False  # the two overlap only because their trigger was paused
     forest = state.slots.forest(key)
     if not forest.holding.isdisjoint(owners_in(x.ancestors)):
         return False  # its slot would return to the lender

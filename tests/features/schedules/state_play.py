@@ -147,6 +147,7 @@ class Play:
     def __init__(self, script: bytes) -> None:
         self.script = list(script)
         self.machine = Machine(WORK, TOLD, now=1_700_000_000.0)
+        self.plan = WORK  # New runs use this plan.
         self.ahead_s = 0.0
         self.proposed_at = 0.0
         """Of the clocks by which leaders judge, to cluster time."""
@@ -420,7 +421,7 @@ class Play:
         """As the engine makes it of a request."""
         self.count += 1
         more = {"tenant": request.tenant, "priority": request.priority, "workflow_id": request.workflow_id}
-        return start(WORK, f"x{self.count}", starter=request.starter, claim=request.claim, **more)
+        return start(self.plan, f"x{self.count}", starter=request.starter, claim=request.claim, **more)
 
     def decide(self, key: Key) -> None:
         """Until nothing is due."""

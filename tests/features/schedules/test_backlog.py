@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,13 +14,18 @@ from node.coordinator.state.state import Gate
 from node.features.schedules import backlog, deciding
 from node.features.schedules import questions as q
 from node.features.schedules.definition import definition_of
+from node.features.schedules.deliveries import receiving as receiving_module
 from node.features.schedules.starting import run_request
-from tests.embedded_node import Tenant
+from tests.embedded_node import Tenant, embedded_node
 from tests.features.schedules import state_play
 from tests.features.schedules.conftest import REPORT
 from tests.features.schedules.state_play import NOT_DUE, TENANT, Play
 from tests.features.schedules.test_hooks import send
 from tests.features.schedules.test_state_laws import A, put
+from tests.marked import flow, node_options, step
+from tests.unit.coordinator.plans import Seg, make_plan
+from tests.unit.coordinator.plans import put as put_definition
+from workflow.messages import Concurrency, StepPolicy
 
 
 def receiving(**definition: Any) -> Play:
@@ -27,6 +33,13 @@ def receiving(**definition: Any) -> Play:
     play = Play(b"")
     put(play, "a", when={"event": "a"}, **definition)
     return play
+
+
+def limit_workflow(play: Play, whole: Concurrency | None, of_step: Concurrency | None = None) -> None:
+    """Register a version of the schedule's workflow that has these concurrency limits."""
+    plan = make_plan([Seg(policy=StepPolicy(concurrency=of_step))], name="limited")
+    play.plan = replace(plan, concurrency=whole)
+    play.machine.do(put_definition(play.plan), c.RegisterWorkflow("work", plan.hash, "", ""))
 
 
 def deliver(play: Play, name: str = "a", *, key: str = "") -> Any:
@@ -65,6 +78,34 @@ def test_the_backlog_runs_in_order_before_new_deliveries_under_every_overlap_pol
     play.ask(q.PauseSchedule(*A, False))
     later = deliver(play)
     assert drain(play) == [*stored, later]
+
+
+def test_the_workflows_cancel_oldest_cancels_no_stored_delivery() -> None:
+    play = receiving(concurrency={"max": 3})
+    limit_workflow(play, Concurrency(1, None, "cancel_oldest"))
+    play.ask(q.PauseSchedule(*A, True))
+    stored = [deliver(play), deliver(play)]
+    play.ask(q.PauseSchedule(*A, False))
+    later = deliver(play)
+    assert drain(play) == [*stored, later]
+    replaced, _ = deliver(play), deliver(play)
+    assert play.state.executions[replaced].ending == "cancelled"
+
+
+def test_a_step_borrows_the_slot_of_its_schedule() -> None:
+    play = receiving()
+    limit_workflow(play, None, Concurrency(1, "'k'"))
+    ids = [deliver(play, key="k"), deliver(play, key="k")]
+    assert drain(play) == ids
+
+
+def test_a_retried_run_waits_for_a_key_that_its_schedule_and_workflow_share() -> None:
+    play = receiving()
+    limit_workflow(play, Concurrency(1, "'k'"))
+    failing, other = deliver(play, key="k"), deliver(play, key="k")
+    play.end(play.state.executions[failing], well=False)
+    play.retry(failing)
+    assert drain(play) == [other, failing]
 
 
 def test_the_overlap_policy_applies_again_after_the_backlog_has_ended() -> None:
@@ -166,3 +207,57 @@ def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
         logged,
     ]
     assert "backlog: 1" in tenant.cli("schedules", "show", "h").stderr
+
+
+def test_an_event_whose_workflow_is_missing_gets_503_and_runs_once_when_it_is_sent_again(
+    tenant: Tenant, monkeypatch: Any
+) -> None:
+    monkeypatch.setattr(receiving_module, "TOGETHER_MAX", 1)
+    for name in "ab":
+        tenant.request("POST", "/v1/workflows", {"id": name, "workflow": REPORT})
+        tenant.request("PUT", f"/v1/schedules/{name}", {"workflow": name, "when": {"event": "paid"}})
+    tenant.request("DELETE", "/v1/workflows/a")
+    event = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "/shop", "ce-type": "paid"}
+    event |= {**tenant.headers, "Content-Type": "application/json"}
+    assert send(tenant.address + "/v1/events", b"{}", event).status == 503
+    tenant.request("POST", "/v1/workflows", {"id": "a", "workflow": REPORT})
+    [accepted] = send(tenant.address + "/v1/events", b"{}", event).json()["events"]
+    runs = [(run["name"], bool(run["execution_id"]), run["repeated"]) for run in accepted["schedules"]]
+    assert runs == [("a", True, False), ("b", True, True)]
+
+
+def test_a_backlog_with_personal_data_is_encrypted_and_survives_a_restart_and_a_migration(
+    tmp_path: Path,
+) -> None:
+    def register(expression: str) -> None:
+        size = step("size", "expression", {"class": "none"}, expression=expression)
+        workflow = flow(size, inputs={"iban": {"type": "string", "class": "payment"}})
+        node.request("POST", "/v1/workflows", {"id": "w", "workflow": workflow})
+
+    with embedded_node(tmp_path / "n", *node_options(tmp_path)) as node:
+        register("0")
+        schedule = {
+            "workflow": "w",
+            "when": {"hook": True},
+            "inputs": {"iban": "{{ schedule.event.body.iban }}"},
+        }
+        address = node.request("PUT", "/v1/schedules/h", schedule)["address"]
+        node.request("POST", "/v1/schedules/h/pause", {})
+        answer = send(
+            node.address + address, b'{"iban": "DE-confidential"}', {"Content-Type": "application/json"}
+        )
+        id = answer.json()["execution_id"]
+        node.stop()
+        assert not [
+            each
+            for each in node.data_dir.rglob("*")
+            if each.is_file() and b"DE-confidential" in each.read_bytes()
+        ]
+        node.start()
+        assert node.request("GET", "/v1/schedules/h")["backlog"] == 1
+        register("inputs.iban.length")
+        migrated = node.cli("workflows", "migrate", "w", id, "--to", "2")
+        assert migrated.returncode == 0, migrated
+        assert node.request("GET", f"/v1/executions/{id}")["status"] == "paused"
+        node.request("POST", "/v1/schedules/h/resume", {})
+        assert node.request("GET", f"/v1/executions/{id}?wait_s=30")["final_output"] == 15

@@ -156,13 +156,20 @@ async def send_events(call: Call) -> AnyReply:
     events, found = await _events(call, body)
     taken: list[list[dict[str, Any]]] = [[] for _ in events]
     together = min(max(TOGETHER_BYTES_MAX // (len(body) or 1), 1), TOGETHER_MAX)
+    refusal: ApiError | None = None
     for first in range(0, len(found), together):
         some = found[first : first + together]
         size = len(body) * len(some)
-        outcomes = await _start_by_events(call, [(each, events[each.event]) for each in some], size)
+        try:
+            outcomes = await _start_by_events(call, [(each, events[each.event]) for each in some], size)
+        except ApiError as error:  # One paused or broken schedule must not block the others.
+            refusal = refusal or error
+            continue
         for each, outcome in zip(some, outcomes, strict=True):
             if each.is_seen:
                 taken[each.event].append(outcome)
+    if refusal is not None:
+        raise refusal
     items = [
         {"id": event.id, "source": event.source, "schedules": runs}
         for event, runs in zip(events, taken, strict=True)
@@ -171,7 +178,10 @@ async def send_events(call: Call) -> AnyReply:
 
 
 async def _start_by_events(call: Call, found: list[tuple[Started, Event]], size: int) -> list[dict[str, Any]]:
-    """What has become of each. Raises what the sender should send again for: all that was started counts once."""
+    """Start a run for each event and return the outcomes.
+
+    Raises an error if the sender must retry. The runs that have started are then deduplicated.
+    """
     ids = [new_execution_id() for _ in found]
 
     def made() -> list[StartRequest | ThaiyyalError]:
@@ -193,6 +203,12 @@ async def _start_by_events(call: Call, found: list[tuple[Started, Event]], size:
             outcome = {"name": one.name, "execution_id": None, "reason": answer.message}
         elif isinstance(answer, RequestInvalid | NotFound):
             await _keep_refused(call, call.caller.tenant, one.name, answer.message, event.as_value)
+            if isinstance(answer, NotFound):  # The text names no workflow, because the sender may not see it.
+                raise ApiError(
+                    "unavailable",
+                    "the workflow of a schedule for this event is missing",
+                    what_to_do="Register the workflow or delete the schedule, and then send the event again.",
+                )
             outcome = {"name": one.name, "execution_id": None, "reason": answer.message}
         else:
             raise answer
