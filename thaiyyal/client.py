@@ -611,7 +611,7 @@ class Client:
 
         `step` and `path` send the signal to one round of a step in a loop, which must be waiting. Pass them, or a
         `key`, when you decide an approval in a loop. With `require_path`, such an approval refuses a signal without
-        `path` if more than one round can be meant.
+        `path`, unless only its first round is waiting.
         """
         url = f"/v1/executions/{_segment(execution_id)}/signals/{_segment(name)}"
         payload = await sent_ahead(self._connection, payload)

@@ -170,8 +170,8 @@ class SignalTo(Signal, frozen=True, tag=8):
     """For one step and loop path alone, which has to wait for it now. It has a tag of its own: a leader of an earlier
     release would pass over these fields, and hand it to another item.
 
-    From feature level 20 on, `step` may be empty. Any step may then receive the signal, except an approval of which
-    several rounds can be meant.
+    From feature level 20 on, `step` may be empty. Any step may then receive the signal, but an approval in a loop
+    does so only while its first round is the only one waiting.
     """
 
     step: str = ""

@@ -150,7 +150,8 @@ class Signalling:
     ) -> ExecutionView:
         """Hand an encoded value to the step that waits for `name`; durable when it returns, kept until a step waits. A
         repetition under the same key changes nothing. `at`: it is for this step and loop path alone, and not kept.
-        With `require_path` and no `at`, an approval in a loop accepts the signal only if a single round can be meant.
+        With `require_path` and no `at`, an approval in a loop accepts the signal only in its first round, and only
+        while no other round is waiting.
 
         Raises NotFound; Conflict when the execution has ended or is ending; Overloaded; RequestInvalid when no step
         will wait for it, and when it is to decide an approval and does not, or may not."""
@@ -206,7 +207,8 @@ class Signalling:
     ) -> _Judged:
         """Validate a signal and choose its receiver. Raises RequestInvalid, which says what would be accepted.
 
-        If several rounds of an approval can be meant, only one of `rounds` accepts the signal. None allows any round.
+        If the signal could be for several rounds of an approval, only a round in `rounds` accepts it. If `rounds` is
+        None, any waiting round does.
         """
         state = self._c.replica.state
         program = state.definitions[x.plan].program

@@ -330,11 +330,11 @@ class Slots:
         return self._of[holder[3]][holder[1], holder[2]][1]
 
     def in_line(self, key: SlotKey) -> list[Waiter]:
-        """Who waits, the next one first. Not to be changed."""
+        """Return the waiters of a key in queue order. The caller must not change the list."""
         return self.waiters.get(key, [])
 
     def oldest(self, key: SlotKey) -> list[Holder]:
-        """Who holds a slot, the oldest execution first. Not to be changed."""
+        """Return the holders of a key, oldest execution first. The caller must not change the list."""
         return self.holders.get(key, [])
 
     def held(self, key: SlotKey) -> int:
@@ -342,7 +342,7 @@ class Slots:
         return self.forest(key).in_use
 
     def held_by(self, x: Execution, key: SlotKey) -> int:
-        """How many of them this execution had before this batch."""
+        """Return the number of slots of this key that the execution held before this batch."""
         claims = [claim for claim, _ in self._of.get(x.id, {}).values()]
         return sum(held == key and holder is not None and holder[0] == x.number for held, holder, _ in claims)
 

@@ -20,4 +20,4 @@ class Starter(Struct, array_like=True, frozen=True):
     line: int = 0  # where its table has recorded the start
     by: str = ""  # who asked for it; "": nobody
     delivery: str = ""  # what was sent from outside to start it
-    is_backlog: bool = False  # A pause of its starter has delayed it. Set from feature level 20 on.
+    is_backlog: bool = False  # The run was delayed because its trigger was paused. From feature level 20 on.

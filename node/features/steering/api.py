@@ -81,7 +81,7 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent.
     With `step`, and in a loop `path`, it is for that one alone, which has to wait for it. To decide an approval in
     a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the next round. With
-    `require_path`, such an approval refuses a signal without `path` if more than one round can be meant."""
+    `require_path`, such an approval refuses a signal without `path`, unless only its first round is waiting."""
 
     payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
     key: ShortText | None = None
