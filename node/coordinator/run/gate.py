@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from node.coordinator.run import judged
 from node.coordinator.run.limits import slots_in_use
 from node.coordinator.run.starters import starters_of
@@ -124,7 +126,7 @@ def begin_fork(t: Transition, x: Execution, program: Program) -> None:
 
 
 def begin_again(t: Transition, x: Execution, program: Program) -> None:
-    """Continue a retried or forked execution as soon as the concurrency and rate limits of its workflow allow it."""
+    """Continue a retried or forked execution as soon as the limits of its trigger and workflow allow it."""
     if t.state.level >= LEVEL_0_23:
         settled = (Phase.DONE, Phase.SKIPPED)
         x.phases = bytearray([each if each & PHASE_MASK in settled else 0 for each in x.phases])
@@ -132,10 +134,9 @@ def begin_again(t: Transition, x: Execution, program: Program) -> None:
     if t.state.level < LEVEL_0_23 or not x.unresolved:
         t.limit_time(x)
         t.reopen(x, program, x)
-    elif program.gate is not None and gate_key(x, program) is None:
-        begin(
-            t, x, program
-        )  # Its trigger has the same key, so the trigger's slot stands for that of the workflow.
+    elif x.starter is not None:
+        x.starter = replace(x.starter, on_full="queue")  # A retry must not cancel the trigger's current run.
+        begin(t, x, program)
     else:
         t.limit_time(x)
         _begin_own(t, x, program)
@@ -203,6 +204,10 @@ def enter(t: Transition, x: Execution, program: Program) -> None:
     x.parked -= 1
     if was != Gate.TURN:
         _take_pace(t, x, program)
+        return
+    if x.started_at:  # It is being retried, and has already waited for its dependencies and budgets.
+        t.limit_time(x)
+        _begin_own(t, x, program)
         return
     x.gate = Gate.AFTER
     x.parked += 1

@@ -9,7 +9,7 @@ from tests.ledger import Behaviour, ledger
 @pytest.fixture(scope="module")
 def _server():
     with ledger() as opened:
-        opened.behave = lambda attempt: Behaviour(status={"refuses": 400, "busy": 503}.get(attempt.name, 200))
+        opened.behave = lambda attempt: Behaviour(status={"refuses": 400, "busy": 429}.get(attempt.name, 200))
         yield opened
 
 

@@ -108,6 +108,16 @@ def test_a_retried_run_waits_for_a_key_that_its_schedule_and_workflow_share() ->
     assert drain(play) == [other, failing]
 
 
+@pytest.mark.parametrize("on_full", ["queue", "cancel_oldest"])
+def test_a_retried_run_waits_for_the_current_run_of_its_schedule(on_full: str) -> None:
+    play = receiving(concurrency={"on_full": on_full})
+    failing = deliver(play)
+    play.end(play.state.executions[failing], well=False)
+    current = deliver(play)
+    play.retry(failing)
+    assert drain(play) == [current, failing]
+
+
 def test_the_overlap_policy_applies_again_after_the_backlog_has_ended() -> None:
     play = receiving(concurrency={"on_full": "reject"})
     play.ask(q.PauseSchedule(*A, True))

@@ -35,6 +35,10 @@ def test_a_seed_that_once_failed_passes(seed):
     simulate(seed, checks_recordings=True)
 
 
+def test_a_cancellation_that_waits_for_a_child_is_replayed_exactly():
+    assert any(simulate(seed, checks_recordings=True).recordings.seen["CHILD_WRITES"] for seed in range(100))
+
+
 def test_a_seed_replays_the_same_run():
     assert simulate(604).entries == simulate(604).entries
 

@@ -160,7 +160,8 @@ async def test_rounds_that_the_history_sums_up_are_there_all_the_same(monkeypatc
 async def test_a_loop_that_begins_anew_with_other_items_has_lost_its_rounds():
     loop = step("all", "for_each", TWICE, items="{{ [now(), 2] }}", max_concurrency=1)
     http = Answers(send=[{"try": 1}, 503, {"try": 2}])
-    scene = Scene(flow(loop, post("send"), edges="all.item>send"), http=http)
+    read = step("send", "http", url="http://shop.example/send")  # A loop that has written retains its items.
+    scene = Scene(flow(loop, read, edges="all.item>send"), http=http)
     await scene.played()
     anew = scene.seq("step_waiting", "all", nth=1)
     assert [each.status for each in scene.at(anew - 1).rounds] == ["completed", "failed"]
