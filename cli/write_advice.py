@@ -58,7 +58,12 @@ def write_lines(
         lines.append(f"a {verb} would send:")
     for write in to_send[:_WRITES_MAX]:
         which = "the same key" if write.retry_key == write.key else "key"
-        lines.append(f"  {_write_name(write, execution_id)} under {which} {write.retry_key}")
+        where = (
+            " in each remaining iteration,"
+            if "*" in (write.retry_key or "").partition(f":{write.step}:")[2]
+            else ""
+        )
+        lines.append(f"  {_write_name(write, execution_id)}{where} under {which} {write.retry_key}")
     if has_more or max(len(in_doubt), len(to_send)) > _WRITES_MAX:
         lines.append("more writes are not shown" + ("" if has_more else "; --json lists them"))
     return [one_line(line) for line in lines]

@@ -17,6 +17,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+import msgspec
+
 from node.beat import until_beat
 from node.caller import Caller, current_caller, who_asks
 from node.clocks import LOOK_S
@@ -44,6 +46,7 @@ from node.coordinator.operations import Operation, Why
 from node.coordinator.replay.process.host import Replays
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Effects, Refused
 from node.coordinator.state.levels import too_early
@@ -564,7 +567,10 @@ class Coordinator:
         x = self._live(execution_id)
         if x is None:
             ended, plan = await self._ended(execution_id)
-            return with_writes(explain_ended(ended), await report_writes(self, ended, Program(plan)))
+            why, program = explain_ended(ended), Program(plan)
+            if why.to_change and (problem := why_writes_would_repeat(self.state, ended, program)):
+                why = msgspec.structs.replace(why, to_change=problem)
+            return with_writes(why, await report_writes(self, ended, program))
         view = replace(
             self._leader.view(), approvers=self.signalling.approvers, awaited_by=self.signalling.awaited_by
         )

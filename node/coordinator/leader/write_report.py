@@ -134,8 +134,8 @@ class _ExecutionWrites:
         letter: DeadLetter | None = None,
     ) -> None:
         self._x = x = with_retry_state(state, x, program)
-        self._program, self._is_retried = program, is_retried
         self._entries = x.retry_state or RetryState()
+        self._program, self._is_retried = program, is_retried and not self._entries.lost_loops
         self._letters = [letter] if letter is not None else list(state.deadletters.of_execution(x.id))
         self._is_selected = belongs_to(program, letter.segment, letter.path) if letter is not None else None
 

@@ -57,7 +57,7 @@ def changed_items(step: str) -> StepError:
 
 def _cannot_continue(step: str, reason: str) -> StepError:
     text = (
-        f"the loop {step} cannot continue without the risk of repeating writes, because {reason}; fork the execution "
-        "from the event before the failure (`thaiyyal-node fork ID --at EVENT`), or supply the loop's result"
+        f"step {step} cannot continue its loop without the risk of repeating writes, because {reason}. Fork the "
+        "execution at the step that failed (`thaiyyal-node fork ID STEP --path INDEX`), or supply the loop's result"
     )
     return StepError(CANNOT_CONTINUE, text, step, retryable=False)

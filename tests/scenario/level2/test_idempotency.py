@@ -492,3 +492,8 @@ async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, se
     with pytest.raises(Conflict):
         await (redrive(old_node, found) if policy else retry(old_node, started.id))
     assert len(service.requests) == 3
+    if not policy:
+        why = await old_node.engine.why(started.id)
+        assert (why.writes, "thaiyyal-node fork" in why.to_change) == ([], True)
+    forked = await old_node.engine.operate(started.id, Fork("f" * 26, "send", path=(2,)))
+    assert ((await old_node.end(forked.id)).status, service.keys("/send")[3:]) == ("completed", ["send:2"])
