@@ -149,12 +149,17 @@ class _ExecutionWrites:
 
     def children(self, root_step: Place | None = None) -> list[_Child]:
         """Return the children, those that may be in doubt first. A separate retry can put any other one in doubt."""
-        found = [
-            _Child(self._x.id, link, self._runs_again(key, link), root_step or (link.step, link.path))
+        links = (
+            (key, link)
+            for may_be_in_doubt in (True, False)
             for key, link in self._entries.children.items()
-            if self._is_selected is None or self._is_selected(link)
+            if link.may_be_in_doubt == may_be_in_doubt
+            and (self._is_selected is None or self._is_selected(link))
+        )
+        return [
+            _Child(self._x.id, link, self._runs_again(key, link), root_step or (link.step, link.path))
+            for key, link in islice(links, CHILDREN_MAX + 1)
         ]
-        return sorted(found, key=lambda each: not each.link.may_be_in_doubt)[: CHILDREN_MAX + 1]
 
     def _in_doubt(self) -> Iterator[WriteView]:
         for key, write in self._entries.in_doubt.items():
@@ -265,6 +270,7 @@ def _has_ended(scope: Scope, loop: int, index: int) -> bool:
 
 def _stored_iteration(scope: Scope, loop: int, index: int) -> Scope | None:
     attempt = scope.attempts.get(loop)
-    progress = (attempt.loop if attempt is not None else None) or (scope.kept or {}).get(loop)
-    bodies = (progress.begun or {}).values() if progress is not None else ()
-    return next((body for body in bodies if body.path[-1] == index), None)
+    if attempt is not None and attempt.loop is not None:
+        return (attempt.loop.begun or {}).get(index - attempt.items_before)
+    kept = (scope.kept or {}).get(loop)
+    return (kept.begun or {}).get(index - kept.items_before) if kept is not None else None

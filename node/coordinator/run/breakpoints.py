@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from node.coordinator.run.limits import give_back_rate
+from node.coordinator.run.loops import restart_with_edit
 from node.coordinator.run.moves import About, LetGo
 from node.coordinator.run.retry_tracking import input_replaced
 from node.coordinator.state.breakpoints import Key, Stopped
@@ -137,6 +138,8 @@ def go_on(
         attempt.is_unsure = False
         attempt.heartbeat = None
         input_replaced(x, program, attempt.segment, scope.path)
+        if attempt.segment in (scope.kept or ()) and step == program.first_steps[attempt.segment]:
+            restart_with_edit(t, x, program, scope, attempt.segment)
         if isinstance(program.edit_place(attempt.segment), int):
             t.drop_edit(x, attempt)
             attempt.edited = input

@@ -65,7 +65,7 @@ def start_child(
     attempt.name = answer
     attempt.due = 0.0
     if t.state.level >= LEVEL_0_23:
-        _link_child(x, program, scope, attempt.segment, answer)
+        _link_child(t, x, program, scope, attempt, answer)
     t.park_at_most(x, scope, attempt, Stage.CHILD)
     outcome = t.outside(About.CHILD_END, _begin_child, x, scope, attempt)
     if outcome is not None:
@@ -73,16 +73,26 @@ def start_child(
     return outcome is None
 
 
-def _link_child(x: Execution, program: Program, scope: Scope, segment: int, child_id: str) -> None:
+def _link_child(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, child_id: str
+) -> None:
+    segment = attempt.segment
     link = child_link(x, program, segment, scope.path)
     if link is not None and link.execution_id == child_id:
         link.may_be_in_doubt = True
     else:
         step = program.first_steps[segment]
-        retry_state_of(x).children[place_key(step, scope.path)] = ChildLink(step, scope.path, child_id)
+        has_effects = not t.outside(About.CHILD_WITHOUT_EFFECTS, _child_has_no_effects, x, scope, attempt)
+        link = ChildLink(step, scope.path, child_id, has_effects=has_effects)
+        retry_state_of(x).children[place_key(step, scope.path)] = link
     # This entry makes a failed iteration be stored, and tells a migration that the step has started.
     scope.doubts = scope.doubts or {}
     scope.doubts[segment] = ""
+
+
+def _child_has_no_effects(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions[attempt.name or ""]
+    return not any(t.state.definitions[child.plan].program.has_effects) or None
 
 
 def _accept_child(
@@ -102,7 +112,11 @@ def _accept_child(
     chosen = resolve(workflow, workflow_id, pin, draw)
     link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
     if link is not None and (
-        isinstance(chosen, str) or any(state.definitions[chosen.version.plan].program.has_effects)
+        link.has_effects
+        or isinstance(chosen, str)
+        or any(
+            state.definitions[chosen.version.plan].program.has_effects
+        )  # The child may have migrated to it.
     ):
         return link.execution_id  # Only a workflow that has no effects can safely start from its beginning.
     if isinstance(chosen, str):

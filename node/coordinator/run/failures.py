@@ -224,9 +224,8 @@ def fail_for_good(
     ends_trial = error.type == ENDS_TRIAL and t.state.level >= TEMPLATES_LEVEL
     is_handled = bool(plan.error_edges) and is_its_own and not ends_trial
     if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
-        t.drop_resume(
-            x, attempt
-        )  # The steps failed on this signal, so a manual retry waits for a corrected one.
+        # The steps failed on this signal, so a manual retry waits for a corrected one.
+        t.drop_resume(x, attempt)
     t.keep_outcome(x, scope, attempt)
     if not is_handled and t.set_aside(x, program, scope, attempt, error, result):
         return

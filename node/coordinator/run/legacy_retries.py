@@ -160,6 +160,17 @@ def derive_retry_state(state: State, x: Execution, program: Program) -> None:
             mark_lost(x, program.first_steps[place[0]], place[1])
 
 
+def has_lost_shared_state(x: Execution, program: Program) -> bool:
+    """Return whether `x` was cancelled below feature level 20, which dropped the variables that its steps had set."""
+    if x.status != "cancelled" or x.has_retry_state or x.shared is not None:
+        return False
+    return any(
+        segment.shared_state and x.phases[program.local[segment.index]] & PHASE_MASK == Phase.DONE
+        for segment in program.segments
+        if not segment.scope
+    )
+
+
 def _is_undocumented(program: Program, loop: int, is_truncated: bool) -> bool:
     """A summarized loop records no children and no rounds, and no failures once the journal is half full."""
     body = program.segments[loop].body

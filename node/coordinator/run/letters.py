@@ -10,21 +10,18 @@ from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.failures import located
 from node.coordinator.run.judged import count_dead
 from node.coordinator.run.legacy_retries import derive_retry_state
-from node.coordinator.run.loop_progress import is_loop
+from node.coordinator.run.loops import restart_with_edit
 from node.coordinator.run.moves import About
 from node.coordinator.run.results import duration_s
 from node.coordinator.run.retry_tracking import (
-    belongs_to,
     input_replaced,
+    redriven_by_person,
     resolved_by_person,
-    retried_by_person,
-    retry_state_of,
 )
 from node.coordinator.run.values import noted
 from node.coordinator.state import deadletters as dl
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind, encode_timings, operation_entry
-from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Paused, Phase, Scope, Stage
 from workflow.messages import SegmentResult, StepError
@@ -170,7 +167,7 @@ def redrive_letter(
     attempt.heartbeat = None
     attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, letter.error)
     if x.retry_state is not None and not keeps_key:
-        retried_by_person(x, belongs_to(program, attempt.segment, scope.path))
+        redriven_by_person(x, program, attempt.segment, scope.path)
     if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
     elif keeps_key and not attempt.generation:
@@ -181,9 +178,7 @@ def redrive_letter(
         t.refer(x, edited)
         attempt.edited = edited
         input_replaced(x, program, attempt.segment, scope.path)
-        if t.state.level >= LEVEL_0_23 and is_loop(program, attempt.segment):
-            t.forget_loop(x, scope, attempt.segment)
-            retry_state_of(x).loop_edits += 1
+        restart_with_edit(t, x, program, scope, attempt.segment)
     generation = float(attempt.generation if attempt.edited is None else -attempt.generation)
     _record_letter(t, x, program, scope, letter, Kind.REDRIVEN, generation)
     _unpause_after(t, x, program, letter)

@@ -14,7 +14,7 @@ from node.coordinator.run.loop_progress import (
     lost_progress,
     would_repeat,
 )
-from node.coordinator.run.retry_tracking import is_lost, mark_lost
+from node.coordinator.run.retry_tracking import child_link, is_lost, mark_lost, retry_state_of
 from node.coordinator.run.rounds import is_summed, room_for_loops, tell_progress
 from node.coordinator.run.values import NIL, RECEIVED, array_of, bounded
 from node.coordinator.state.effects import TimerKey, TimerSet
@@ -135,9 +135,13 @@ def spawn(
 def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
     """Return the items of the failed attempt if a retry has computed others, for example from the current time."""
     kept = scope.kept.get(attempt.segment) if scope.kept else None
-    if kept is None or kept.spawn is None or kept.digest == computed.digest:
+    if kept is None or kept.digest == computed.digest:
         return computed
-    return replace(kept.spawn, step=computed.step)
+    if (
+        kept.outcome is not None and kept.is_fallback
+    ):  # All items have finished, so none of the new ones runs.
+        return replace(computed, digest=kept.digest)
+    return computed if kept.spawn is None else replace(kept.spawn, step=computed.step)
 
 
 def _too_long(
@@ -274,13 +278,12 @@ def keep_loop(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop:
         kept.spawn, kept.items_before = spawn_of(loop), attempt.items_before
     scope.kept = scope.kept or {}
     scope.kept[attempt.segment] = kept
-    if (
-        loop.digest
-        and t.state.level >= LEVEL_0_23
-        and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX
-        and would_repeat(x, t.state.definitions[x.plan].program, scope, attempt.segment)
-    ):
-        kept.spawn, kept.is_fallback = spawn_of(loop), True
+    program = t.state.definitions[x.plan].program
+    if loop.digest and t.state.level >= LEVEL_0_23 and program.has_effects[attempt.segment]:
+        # The progress of running iterations is added later, by `put_by`.
+        may_have_written = loop.running > 0 or would_repeat(x, program, scope, attempt.segment)
+        if may_have_written and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX:
+            kept.spawn, kept.is_fallback = spawn_of(loop), True
     t.hold(x, _bytes_kept(kept))
 
 
@@ -292,16 +295,34 @@ def _may_continue(t: Transition, loop: Loop) -> bool:
 def keep_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
     """Store the outcome of a finished wait for a retry of its step, if waiting again would repeat or lose something.
 
-    This applies to the results of a loop and to a received signal. Any other outcome is dropped.
+    This applies to the results of a loop, to a received signal, and to the outcome of a child that a fork has
+    inherited. Any other outcome is dropped.
     """
     if attempt.resume is not None and (attempt.digest or _is_irreplaceable(t, x, attempt, attempt.resume)):
         kept = Kept(attempt.digest, [], None, attempt.resume)
-        if not attempt.digest:
+        if attempt.digest:
+            kept.is_fallback = _is_irreplaceable(t, x, attempt, attempt.resume)
+        else:
             kept.items_before = attempt.items_before
         scope.kept = scope.kept or {}
         scope.kept[attempt.segment] = kept
         attempt.resume, attempt.digest = None, b""
+    elif attempt.resume is not None and scope.brought and _has_inherited_child(t, x, scope, attempt):
+        scope.brought[attempt.segment] = replace(scope.brought[attempt.segment], resume=attempt.resume)
+        attempt.resume = None
     t.drop_resume(x, attempt)
+
+
+def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
+    """Return whether a fork stops a step before it has read the outcome of its origin's child."""
+    program, segment = t.state.definitions[x.plan].program, attempt.segment
+    return (
+        t.state.level >= LEVEL_0_23
+        and segment in (scope.brought or ())
+        and program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow"
+        and child_link(x, program, segment, scope.path) is None
+        and (bool(x.ending) or t.is_doomed(x, program, scope))
+    )
 
 
 def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: bytes) -> bool:
@@ -324,6 +345,13 @@ def forget_loop(t: Transition, x: Execution, scope: Scope, segment: int) -> None
     kept = scope.kept.pop(segment, None) if scope.kept else None
     if kept is not None:
         t.hold(x, -_bytes_kept(kept))
+
+
+def restart_with_edit(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
+    """Let a failed loop whose input was edited start from its beginning, with new keys. It has not written."""
+    if t.state.level >= LEVEL_0_23 and is_loop(program, segment):
+        forget_loop(t, x, scope, segment)
+        retry_state_of(x).loop_edits += 1
 
 
 def _bytes_kept(kept: Kept) -> int:

@@ -42,6 +42,7 @@ class About(IntEnum):
     NODE_KIND = 12  # the label `class` of the node that had the attempt
     BREAKPOINT = 13  # (ids, until when) of those that hold the step
     CHILD_WRITES = 14  # True: the child of a cancelled execution has a running write
+    CHILD_WITHOUT_EFFECTS = 15  # True: the version of a new child has no step with an effect
 
 
 class Taken(Struct, frozen=True, array_like=True, gc=False):

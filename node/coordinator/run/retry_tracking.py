@@ -89,6 +89,14 @@ def retried_by_person(x: Execution, is_retried: Callable[[AnyEntry], bool] | Non
             link.is_manual_retry = True
 
 
+def redriven_by_person(x: Execution, program: Program, segment: int, path: Path) -> None:
+    """Allow the cancelled children of one dead letter to be continued. Only a loop needs a scan of all links."""
+    if program.segments[segment].body is not None:
+        retried_by_person(x, belongs_to(program, segment, path))
+    elif (link := child_link(x, program, segment, path)) is not None:
+        link.is_manual_retry = True
+
+
 def input_replaced(x: Execution, program: Program, segment: int, path: Path) -> None:
     """Let a step whose input has changed use a new key, or start a new child."""
     if (state := x.retry_state) is None:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from node.coordinator.run.legacy_retries import derive_retry_state, with_retry_state
-from node.coordinator.run.loop_progress import lost_progress
+from node.coordinator.run.loop_progress import is_loop, lost_progress, would_repeat
 from node.coordinator.run.marking import why_closed
-from node.coordinator.run.retry_tracking import AnyEntry
+from node.coordinator.run.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.retry_state import RetryState
-from node.coordinator.state.state import Definition, Execution, State, values_of
+from node.coordinator.state.state import Definition, Execution, Scope, State, values_of
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -31,6 +33,20 @@ def why_writes_would_repeat(
     return next(
         (lost_progress(loop.step).message for loop in entries.lost_loops.values() if runs_again(loop)), ""
     )
+
+
+def loop_has_written(state: State, x: Execution, program: Program, scope: Scope, segment: int) -> bool:
+    """Return whether the segment is a failed loop that may have had an effect, so that its input cannot be edited.
+
+    Below feature level 20, an iteration with a failed child or a 504 left no progress, so the retry state counts too.
+    """
+    if state.level < LEVEL_0_23 or not program.has_effects[segment] or not is_loop(program, segment):
+        return False
+    if would_repeat(x, program, scope, segment):
+        return True
+    entries = with_retry_state(state, x, program).retry_state or RetryState()
+    found = chain[AnyEntry](entries.in_doubt.values(), entries.children.values(), entries.lost_loops.values())
+    return any(map(belongs_to(program, segment, scope.path), found))
 
 
 def revive(t: Transition, x: Execution, definition: Definition, about: dict[str, Any]) -> None:

@@ -164,7 +164,7 @@ class Kept(Struct, array_like=True):
     items_before: int = 0  # see `Attempt`
     failed_at: list[int] | None = None  # items whose failure was tolerated: they count as ended
     last_error: StepError | None = None
-    is_fallback: bool = False  # `spawn` is used only if a retry computes other items; from level 20
+    is_fallback: bool = False  # a retry that computes other items uses `spawn` or `outcome`; from level 20
 
 
 class Brought(Struct, array_like=True, frozen=True):

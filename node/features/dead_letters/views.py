@@ -12,6 +12,7 @@ from node.coordinator.operations import WriteView
 from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.loop_progress import LOOP_HAS_WRITTEN, is_loop, would_repeat
 from node.coordinator.run.retry_tracking import belongs_to, child_link
+from node.coordinator.run.revival import loop_has_written
 from node.coordinator.state.deadletters import DeadLetter, letter_id
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.program import Program
@@ -173,7 +174,10 @@ def view_of(state: State, letter: DeadLetter, *, in_list: bool = False) -> Lette
     attempt = scope.attempts[letter.segment]
     values, item = seen(state, letter)
     place = program.edit_place(letter.segment)
-    if would_repeat(x, program, scope, letter.segment):
+    # A list omits the second check, whose cost depends on the size of the execution.
+    if would_repeat(x, program, scope, letter.segment) or (
+        not in_list and loop_has_written(state, x, program, scope, letter.segment)
+    ):
         place = LOOP_HAS_WRITTEN
     error = letter.error
     if in_list and len(error.message) > SHOWN_CHARS_MAX:

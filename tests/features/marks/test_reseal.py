@@ -123,6 +123,26 @@ def test_a_retry_goes_on_at_the_item_that_has_failed(served: EmbeddedNode, tmp_p
     assert (tmp_path / "0").read_bytes() == once
 
 
+def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp_path: Path) -> None:
+    name, who = "rounds", "plugh48213@example.org"
+    body = step("try", "fails_at_first", file=f"{tmp_path}/try", times=1, value="{{ item.who }}")
+    register(
+        served,
+        name,
+        step("first", "expression", expression="inputs.person"),
+        step("loop", "while_loop", condition="index < 1"),
+        body | {"policy": {"concurrency": {"max": 1, "key": "item.who"}}},
+        edges="first>loop loop>try>body",
+    )
+    failed = run(served, name, person={"who": who})
+    with served.client() as client:
+        client.marks.put(name, inputs={"person": "health"})
+    assert run_cli("data", "reseal", name, node=served).returncode == 0
+    assert found_in_files(served.data_dir, who) == []
+    served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
+    assert get(served, failed["id"])["final_output"]["final_value"] == who
+
+
 def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: EmbeddedNode) -> None:
     each, body = (
         step("each", "for_each", items="{{ [1] }}"),

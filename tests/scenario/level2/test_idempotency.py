@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
+from dataclasses import replace
+from datetime import UTC, datetime
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
@@ -15,10 +17,13 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from node.coordinator.operations import Fork, Pause, Retry, Skip, Terminate
+from node.coordinator.run.commands import Continue, TimerFired
+from node.coordinator.state.breakpoints import Breakpoint
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, NotFound
+from node.features.breakpoints.state import AddBreakpoint
 from node.features.dead_letters.questions import ChangeLetter, GetLetter, ListLetters
 from node.features.dead_letters.views import LetterFilter
 from tests.level2_rig import level2, results
@@ -77,6 +82,18 @@ def post(id, query="", policy=None, **data):
 def call(policy=None, **data):
     data = {"workflow_id": "child", **data}
     return {"id": "call", "type": "sub_workflow", "data": data, "policy": policy or {}}
+
+
+def expression(id, text):
+    return {"id": id, "type": "expression", "data": {"expression": text}}
+
+
+def for_each(step, *before, policy=None, **data):
+    """Return a workflow with a loop over `step`, after the steps `before`."""
+    payload = chain(*before, {"id": "each", "type": "for_each", "data": data, "policy": policy or {}})
+    payload["nodes"].append(step)
+    payload["edges"].append({"source": "each", "sourceHandle": "item", "target": step["id"]})
+    return payload
 
 
 def chain(*steps):
@@ -217,6 +234,25 @@ async def test_a_child_without_effects_starts_from_its_beginning(node, service):
     assert [path for path, _ in service.requests] == ["/token", "/poll", "/token", "/poll"]
 
 
+async def test_a_child_with_writes_is_continued_although_the_next_version_has_none(node, service):
+    await node.register("child", chain(post("charge", "lose=504")))
+    failed = await node.run(chain(call()))
+    await node.register("child", chain(expression("one", "1")))
+    assert (await retry(node, failed.id)).status == "completed"
+    assert service.keys("/charge") == ["charge"] * 2
+
+
+async def test_a_retried_fork_keeps_the_result_of_the_child_of_its_origin(node, service):
+    await node.register("child", chain(post("charge")))
+    origin = await node.run(chain(call()))
+    at = next(event.seq for event in await node.engine.history(origin.id) if event.type == "step_started")
+    fork = await node.engine.operate(origin.id, Fork("f" * 26, "", at=at, is_paused=True))
+    node.engine.state.executions[fork.id].deadline = 1e-9
+    await node.engine.propose(TimerFired(fork.id, -1, (), 0))
+    assert (await retry(node, fork.id)).status == "completed"
+    assert len(service.requests) == 1
+
+
 async def test_an_edited_input_starts_a_new_child(node, service):
     await node.register("child", chain(post("charge", "fail=402", body="{{ inputs.card }}")))
     await node.start(
@@ -244,6 +280,47 @@ async def test_a_finished_while_loop_does_not_run_again_when_the_step_after_it_f
     failed = await node.run(payload)
     assert (await retry(node, failed.id)).error.node == "broken"
     assert service.keys("/send") == ["send:0", "send:1", "send:2"]
+
+
+@pytest.mark.parametrize("first", ["send", "other"])
+async def test_a_stopped_loop_keeps_its_items_if_a_retry_computes_others(node, service, first):
+    """Step `other` fails after the loop's only write has ended, or while that write is still running."""
+    payload = for_each(post("send", "sleep"), items="{{ [now()] }}")
+    payload["nodes"] += [
+        post("other", "sleep&lose=400"),
+        {"id": "go", "type": "wait_signal", "data": {"name": "go"}},
+    ]
+    payload["edges"].append({"source": "go", "target": "other" if first == "send" else "each"})
+    started = await node.start(payload)
+    await until(lambda: service.effects)
+    await node.engine.signal(started.id, "go", codec.encode(None))
+    await until(lambda: len(service.effects) == 2)
+    await node.engine.operate(started.id, Pause())
+    service.may_respond.set()
+    assert (await node.end(started.id)).status == "failed"
+    node.workers._services = replace(node.workers._services, now=lambda: datetime(2000, 1, 1, tzinfo=UTC))
+    assert (await retry(node, started.id)).status == "completed"
+    assert service.keys("/send") == ["send:0"]
+
+
+@pytest.mark.parametrize(("query", "is_accepted"), [("fail=402", True), ("lose=504", False)])
+async def test_a_breakpoint_edits_the_items_of_a_retried_loop_only_until_it_has_written(
+    node, service, query, is_accepted
+):
+    await node.register("child", for_each(post("send", query, body="{{ item }}"), expression("items", "[1]")))
+    failed = await node.end(await child_of(node, (await node.run(chain(call()))).id))
+    await node.engine.propose(
+        AddBreakpoint("default", "bp", Breakpoint("child", "each", "", 1, 0, "", 0), 60)
+    )
+    await node.engine.operate(failed.id, Retry())
+    await until(lambda: node.engine.state.breakpoints.holding)
+    edit = Continue(failed.id, "each", None, codec.encode([2.0]), "", "", "")
+    if is_accepted:
+        await node.engine.propose(edit)
+        assert ((await node.end(failed.id)).status, service.effects) == ("completed", ["/send2"])
+    else:
+        with pytest.raises(Conflict):
+            await node.engine.propose(edit)
 
 
 @pytest.mark.parametrize(("items", "is_accepted"), [(["fail=402"], True), (["ok", "fail=402"], False)])
@@ -482,6 +559,32 @@ async def test_an_old_parent_continues_its_child(old_node, service):
     await raise_level(old_node.engine, LEVEL)
     assert (await retry(old_node, failed.id)).status == "completed"
     assert service.effects == ["/charge", "/ship"]
+
+
+async def test_an_old_cancelled_child_is_not_continued_without_its_variables(old_node, service):
+    store = {"id": "store", "type": "variable", "data": {"var_name": "amount", "var_op": "set"}}
+    pay = post("pay", body="{{ variables.amount ?? 0 }}")
+    await old_node.register("child", chain(expression("ten", "10"), store, post("reserve", "sleep"), pay))
+    parent = await old_node.start(chain(call()))
+    await until(lambda: service.effects)
+    await old_node.engine.cancel(await child_of(old_node, parent.id))
+    service.may_respond.set()
+    await old_node.end(parent.id)
+    await raise_level(old_node.engine, LEVEL)
+    failed = await retry(old_node, parent.id)
+    assert (service.effects, failed.error.code) == (["/reserve"], "cannot_continue")
+
+
+@pytest.mark.parametrize("step", [post("send", "lose=504"), call()])
+async def test_the_items_of_an_old_loop_that_may_have_written_cannot_be_edited(old_node, step):
+    await old_node.register("child", chain(post("charge"), post("ship", "fail=402")))
+    await old_node.start(for_each(step, expression("items", "[1]"), policy=DEAD_LETTER))
+    await letter(old_node)
+    await raise_level(old_node.engine, LEVEL)
+    found = await letter(old_node)
+    with pytest.raises(Conflict):
+        await redrive(old_node, found, [2])
+    assert found.no_edit
 
 
 @pytest.mark.parametrize("policy", [None, DEAD_LETTER])

@@ -170,8 +170,11 @@ class Past:
         if known and goes_on:
             known.append(Spawned(*place, known[-1].first + len(known[-1].spawn.items), spawn))
             return
+        is_continued = bool(known and spawn.digest and spawn.digest == known[0].spawn.digest)
+        if known and is_continued:  # A retry of a finished loop may have computed items that never ran.
+            spawn = replace(spawn, items=known[0].spawn.items)
         self.spawned[place] = [Spawned(*place, 0, spawn)]
-        if known and not (spawn.digest and spawn.digest == known[0].spawn.digest):  # its rounds begin anew
+        if known and not is_continued:  # its rounds begin anew
             inside = frozenset(flow.program.steps_in(flow.segment_of[place[0]].body or 0))
             for table in (self.settled, self.midway, self.spawned, self.ended):
                 for each in [each for each in table if each[0] in inside and is_within(each[1], place[1])]:

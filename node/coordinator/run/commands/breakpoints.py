@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.breakpoints import held_in
 from node.coordinator.run.operations import is_repetition, remember
+from node.coordinator.run.revival import loop_has_written
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
@@ -44,6 +45,14 @@ class Continue(Command, frozen=True, tag=410):
                 return Refused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
             if missing := t.state.payloads.unknown(x.tenant, self.input):
                 return Refused("payload_unknown", missing)
+            [(scope, attempt, step)] = found
+            is_first = step == program.first_steps[attempt.segment]
+            if is_first and loop_has_written(t.state, x, program, scope, attempt.segment):
+                text = (
+                    f"the input of step {step} cannot be edited: writes in this loop may have taken effect, and other "
+                    "items would send them again; continue it without an edit, or fork the execution"
+                )
+                return Refused("conflict", text)
         t.touch(x, self)
         remember(x, self.key)
         about = {"by": self.by, "claimed_by": self.claimed_by, "reason": self.reason}

@@ -10,6 +10,7 @@ from node.coordinator.run.children import (
     may_be_in_doubt,
     outcome_of,
 )
+from node.coordinator.run.legacy_retries import has_lost_shared_state
 from node.coordinator.run.loop_progress import CANNOT_CONTINUE
 from node.coordinator.run.retry_tracking import child_link, retried_by_person
 from node.coordinator.run.revival import revive, why_values_are_gone, why_writes_would_repeat
@@ -58,9 +59,8 @@ class ContinueChild(Own, frozen=True, tag=43):
         if child is None:
             self._fail(t, waiting, self.problem)
         elif definition is None:
-            continue_child(
-                t, x, scope, attempt
-            )  # The definition was dropped just now, so the leader sends it again.
+            # The definition was dropped just now, so the leader sends it again.
+            continue_child(t, x, scope, attempt)
         else:
             self._continue(t, waiting, child, definition)
         return None
@@ -77,6 +77,8 @@ class ContinueChild(Own, frozen=True, tag=43):
             deliver(t, *waiting, outcome_of(child, definition), may_be_in_doubt(child))
         elif child.status == "terminated":
             self._fail(t, waiting, "it was terminated")
+        elif has_lost_shared_state(child, definition.program):
+            self._fail(t, waiting, "it was cancelled before the upgrade, and its variables were not stored")
         elif len(child.journal) > limits.journal_max:
             self._fail(t, waiting, "its history is too long (limit journal_max)")
         elif problem := why_writes_would_repeat(t.state, child, definition.program):

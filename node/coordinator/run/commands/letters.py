@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.coordinator.run.loop_progress import LOOP_HAS_WRITTEN, would_repeat
+from node.coordinator.run.loop_progress import LOOP_HAS_WRITTEN
+from node.coordinator.run.revival import loop_has_written
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Told
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.effects import Answer, Refused
-from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, scope_at
 from node.values.references import is_object
@@ -33,7 +33,7 @@ class RedriveLetters(Command, frozen=True, tag=40):
                 place = program.edit_place(attempt.segment)
                 if place == -1 and not is_object(found[2].item):
                     place = "the item of its loop is too big to be kept with the execution"
-                if t.state.level >= LEVEL_0_23 and would_repeat(x, program, scope, attempt.segment):
+                if loop_has_written(t.state, x, program, scope, attempt.segment):
                     place = LOOP_HAS_WRITTEN
                 if type(place) is str:
                     return Refused("conflict", f"the input of {letter_id(number)} cannot be edited: {place}")
