@@ -111,12 +111,11 @@ def _accept_child(
     draw = _draw(x, drawn_by, context, given)
     chosen = resolve(workflow, workflow_id, pin, draw)
     link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
+    # The chosen version counts too, because the earlier child may have migrated to it.
     if link is not None and (
         link.has_effects
         or isinstance(chosen, str)
-        or any(
-            state.definitions[chosen.version.plan].program.has_effects
-        )  # The child may have migrated to it.
+        or any(state.definitions[chosen.version.plan].program.has_effects)
     ):
         return link.execution_id  # Only a workflow that has no effects can safely start from its beginning.
     if isinstance(chosen, str):

@@ -137,9 +137,8 @@ def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
     kept = scope.kept.get(attempt.segment) if scope.kept else None
     if kept is None or kept.digest == computed.digest:
         return computed
-    if (
-        kept.outcome is not None and kept.is_fallback
-    ):  # All items have finished, so none of the new ones runs.
+    if kept.outcome is not None and kept.is_fallback:
+        # All items have finished, so none of the new ones runs.
         return replace(computed, digest=kept.digest)
     return computed if kept.spawn is None else replace(kept.spawn, step=computed.step)
 

@@ -105,9 +105,8 @@ class LinkedSecrets(Part):
                 if is_urgent and (trouble or waited_s >= patience_s):
                     advice = "an `async def` step waits for it by `await ctx.asecret(…)`"
                     raise StoreUnavailable(f"{text}; {advice}")
-                if (
-                    visit.is_cancelled and trouble
-                ):  # This wait has no time limit, so it would block the cancellation.
+                if visit.is_cancelled and trouble:
+                    # This wait has no time limit, so it would block the cancellation.
                     raise StoreUnavailable(f"{text}; the execution is cancelled, so the step stops waiting")
                 visit.wait(waiter, text)
                 pause_s = NOTICE_S if waited_s < urgent_s_max else _SLOW_S
