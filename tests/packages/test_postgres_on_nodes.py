@@ -93,6 +93,22 @@ def test_a_table_is_copied_in_pages_without_a_digit_lost(cluster, shop):
     assert shop.execute(rows.format("archive")).fetchall() == shop.execute(rows.format("orders")).fetchall()
 
 
+def test_a_retried_paged_copy_continues_at_the_failed_page(cluster, shop):
+    shop.execute("""
+        create table thirty as select n as id, 1 as total, now() as placed_at from generate_series(1, 30) as n;
+        create table copied (id int constraint early check (id <= 20), total numeric, placed_at timestamptz);
+        grant all on thirty, copied to etl;
+    """)
+    copy = json.dumps(COPY).replace("orders", "thirty").replace("archive", "copied").replace("5000", "10")
+    with cluster.client() as client:
+        failed = client.wait(client.start(json.loads(copy)).id, timeout_s=120)
+        assert (failed.status, shop.execute("select count(*) from copied").fetchone()) == ("failed", (20,))
+        shop.execute("alter table copied drop constraint early")
+        command(cluster, f"retry {failed.id}")
+        assert client.wait(failed.id, timeout_s=120).status == "completed"
+    assert shop.execute("select id from copied order by id").fetchall() == [(id,) for id in range(1, 31)]
+
+
 def test_a_new_row_starts_an_execution(cluster, shop, tmp_path):
     (first,) = shop.execute("insert into orders (total) values (1), (2) returning id").fetchone()
     data = {
