@@ -343,9 +343,11 @@ class Play:
         """Nobody says anything more, and the leader looks for what is left: all that was agreed to comes to its end."""
         self.script = []
         for _ in range(200):
+            # Taking up a request while commands are still queued would double the queue with each request.
+            while self.carrying or self.sent:
+                self.send()
+                self.arrive()
             self.take_up()
-            self.send()
-            self.arrive()
         for (_, number), request in self.state.requests.items():
             assert request.status != AGREED, f"rq-{number} is never carried out"
             if self.said[number].carriers:
