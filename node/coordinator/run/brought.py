@@ -74,6 +74,8 @@ def take_up_rounds(t: Transition, x: Execution, program: Program, scope: Scope, 
     if kept.items_before:  # a later round of a `while_loop`
         attempt.items_before, attempt.resume = kept.items_before, NIL
         t.hold(x, len(NIL))
-        if t.state.level >= LEVEL_0_23 and (attempt.failures or attempt.generation):
-            x.loops_again += 1  # The round runs again under its old path, so late reports must not match it.
+        if t.state.level >= LEVEL_0_23:
+            x.loops_again += (
+                1  # The round may run again under its old path, so late reports must not match it.
+            )
     t.spawn(x, program, scope, attempt, spawn)

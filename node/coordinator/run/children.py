@@ -25,6 +25,7 @@ from node.coordinator.state.state import (
     Parent,
     Scope,
     Stage,
+    has_next_step,
     scope_at,
     scopes_of,
 )
@@ -179,7 +180,7 @@ def _accept_child(
 
 def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bytes | None:
     child = t.state.executions.get(attempt.name or "")
-    if child is None or not is_attached(child, attempt):
+    if child is None or has_next_step(child):  # A child that was accepted just now has no step yet.
         continue_child(t, x, scope, attempt)
         return None
     t.beginning = child
