@@ -55,6 +55,10 @@ class Ended(NamedTuple):
     outcome: bytes | None  # None: it has not
     at: float
     differs: bool
+    last: tuple[bytes | None, float] = (
+        None,
+        0.0,
+    )  # the outcome and time of its last end, after all its retries
 
     @property
     def is_by_itself(self) -> bool:
@@ -102,6 +106,8 @@ class Course:
         self._read: Counter[str] = Counter()
         self._awaited: dict[Place, str] = {}
         self._first_end: tuple[bytes | None, float] = None, 0.0
+        self._last_end = self._first_end
+        self._replayed_children: dict[str, Ended | None] = {}
 
     def run(self) -> Ended:
         """Raises NotReplayed."""
@@ -117,7 +123,7 @@ class Course:
         tell_missed(scene, self.ended, self._rounds, self._read)
         if not self.ended:
             tell_end(scene, self.x, is_explained=len(findings) > told)
-        return Ended(*self._first_end, len(findings) > told)
+        return Ended(*self._first_end, len(findings) > told, self._last_end)
 
     # --- what it is handed as
 
@@ -164,8 +170,10 @@ class Course:
                 self.ring_at(timer.due, timer)
         if fx.cancels or fx.ends:
             self.stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
-        if fx.finished and self._first_end[0] is None:
-            self._first_end = children.outcome_of(self.x, fx.finished[0].definition), self.scene.now
+        if fx.finished:
+            self._last_end = children.outcome_of(self.x, fx.finished[0].definition), self.scene.now
+            if self._first_end[0] is None:
+                self._first_end = self._last_end
 
     def take(self, task: Task, result: SegmentResult) -> None:
         """See World."""
@@ -355,14 +363,20 @@ class Course:
         found = self.find(place, Stage.CHILD)
         if found is None:
             return
-        child = self.children[place] = self._child(
-            found[3].name or "", self.scene.within(self.scene.position)
-        )
+        child = self.children[place] = self._replay_child(found[3].name or "")
         is_untold = self.scene.past.lasts.get((m.ChildEnded, place), 0) < self._next
         if child is not None and child.differs and child.outcome is None:
             self.end_branch(place)
         elif child is not None and child.differs and is_untold and child.is_by_itself:
             self.ring_at(child.at, place)
+
+    def _replay_child(self, id: str) -> Ended | None:
+        """Replay a child once, including its retries. A step that continues the child gets its last outcome."""
+        if id not in self._replayed_children:
+            child = self._replayed_children[id] = self._child(id, self.scene.within(self.scene.position))
+            return child
+        child = self._replayed_children[id]
+        return child and Ended(*child.last, child.differs)
 
     def _ring(self, own: tuple[float, int, TimerSet | Place]) -> None:
         due, _, timer = own

@@ -12,11 +12,19 @@ from node.coordinator.run import commands as c
 from node.coordinator.run import moves as m
 from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.commands.questions import Say
+from node.coordinator.run.revival import revive
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.journal import Kind, operation_of
-from node.coordinator.state.state import Execution, Stage, encode_execution, times_migrated
+from node.coordinator.state.state import (
+    Execution,
+    Gate,
+    Stage,
+    decode_execution,
+    encode_execution,
+    times_migrated,
+)
 from node.replaying import starting
 from node.replaying.past import Place
 from node.replaying.rule import Done
@@ -36,7 +44,7 @@ def take_up(course: Course, number: int) -> bool:
     if isinstance(what, m.RulesChanged):
         course.do(Done(lambda t: starting.follow(t, what.rules)))
     if course.x.status:
-        return isinstance(what, m.Before | m.RulesChanged) or course.x.status != "failed"
+        return isinstance(what, m.Before | m.RulesChanged) or not _may_be_retried(course.x)
     anchors = course.scene.past.pairing_of(turn).anchors
     if isinstance(what, c.Cancel | c.Terminate | c.Pause | c.Resume):
         course.do(what)
@@ -67,6 +75,10 @@ def take_up(course: Course, number: int) -> bool:
     elif isinstance(what, m.ChildEnded):
         return course.end_child((anchors[what.segment], what.path), what.outcome)
     return True
+
+
+def _may_be_retried(x: Execution) -> bool:
+    return x.status == "failed" or (x.status == "cancelled" and x.parent is not None)
 
 
 def let_go(course: Course, place: Place, stage: Stage) -> bool:
@@ -176,11 +188,17 @@ def _image(course: Course, number: int, turn: Turn) -> bool:
     }
     then, x = timeline.after(number), course.x
     if "execution_retried" in done:
-        if x.status == "failed":
+        parent = done["execution_retried"].get("parent")
+        if parent is not None and _may_be_retried(x):
+            course.ended.clear()
+            course.do(Done(lambda t: _continue_as_child(t, x, parent)))
+        elif x.status == "failed":
             _retry(course, then, done, scene.past.pairing_of(turn).names, turn)
+        _admit_retried(course, then)
         return bool(x.status)
     if x.status:
         return True
+    _admit_retried(course, then)
     if not course.has_begun and starting.has_opened(then):
         course.has_begun = True
         course.do(Done(lambda t: starting.let_in(t, scene, x, then)))
@@ -202,6 +220,26 @@ def _retry(course: Course, then: Execution, done: dict[str, Any], names: list[st
     key = f"retry {asked.get('generation')}"
     course.ended.clear()
     course.do(c.Revive(course.x.id, encode_execution(course.x), by, reason, key, step, value, claimed_by))
+
+
+def _continue_as_child(t: Transition, ended: Execution, parent_id: str) -> None:
+    x, definition = decode_execution(encode_execution(ended)), t.state.definitions[ended.plan]
+    revive(t, x, definition, {"parent": parent_id})
+    t.begin_again(x, definition.program)
+
+
+def _admit_retried(course: Course, then: Execution) -> None:
+    """Give a retried execution that waits for its limits the time limit that it had, and admit it if `then` was."""
+    x = course.x
+
+    def admit(t: Transition) -> None:
+        starting.limit_as_then(t, x, then)
+        if then.attempts or then.status == "completed":
+            t.leave_gate(x)
+            t.reopen(x, course.scene.edition.program, x)
+
+    if x.gate != Gate.OPEN:
+        course.do(Done(admit))
 
 
 def _end(t: Transition, course: Course, then: Execution, status: str, entries: list[Any]) -> None:

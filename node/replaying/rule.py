@@ -9,7 +9,8 @@ from node.coordinator.run.moves import About
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Own
 from node.coordinator.state.effects import Answer, Effects
-from node.coordinator.state.state import Attempt, Execution, Scope, State
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import Attempt, Execution, Gate, Scope, State
 
 _ASKS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
 """While `Transition.answers` has anything, the rule asks also where all is as usual."""
@@ -39,6 +40,11 @@ class Alone(Transition):
 
     def took(self, about: About, answer: Any, x: Execution, scope: Scope, attempt: Attempt) -> Any:
         return super().took(about, self._tables.answer(about, attempt.segment, scope.path), x, scope, attempt)
+
+    def queue_again(self, x: Execution, program: Program) -> None:
+        """Let a retried execution wait until the recording shows that it was admitted."""
+        x.gate = Gate.SLOT
+        x.parked += 1
 
     def settle_slots(self) -> None:
         """Who gets a slot, and who is turned away, the recording says."""

@@ -125,6 +125,15 @@ def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_sen
     assert [kind for kind in wanted.split() if not seen[kind]] == [], seen
 
 
+@pytest.mark.parametrize("seed", [213, 260])
+def test_a_child_that_its_parent_has_continued_replays_alike(seed):
+    bundle = Troubled(seed, seed // 10, "http://shop.example").bundle()
+    reading = ReadingOfBundle(bundle)
+    events = [event for id in bundle.sources for event in reading.timeline(id).events]
+    assert any(event.type == "execution_retried" and "parent" in event.detail for event in events)
+    assert_replays_alike(reading, TYPES, seed)
+
+
 def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_is_so():
     address, outcomes = "http://shop.example", Counter()
     for seed in range(600 if IS_SOAK else 40):

@@ -488,3 +488,13 @@ def test_nothing_of_an_execution_stays_and_only_so_many_definitions():
     del reading
     gc.collect()
     assert (kept(), len(editions._editions)) == (None, editions.editions_max)
+
+
+@pytest.mark.parametrize("policy", [{"concurrency": {"max": 1}}, {"rate": {"per_second": 0.1}}])
+def test_a_retry_that_waits_for_a_limit_of_its_workflow_replays_alike(policy):
+    responses = iter([BUSY, {"paid": True}])
+    workflow = flow([post("pay")]) | {"policy": policy}
+    bundle = Run(workflow, http=lambda _: next(responses), script=[(1, Run.retry)]).bundle()
+    replayed = replay(ReadingOfBundle(bundle), ID, Change())
+    again, then = (decode_execution(each[ID].record) for each in (replayed.sources(), bundle.sources))
+    assert (replayed.verdict.outcome, again.status, again.journal) == ("same", "completed", then.journal)

@@ -134,7 +134,13 @@ def begin_again(t: Transition, x: Execution, program: Program) -> None:
     if t.state.level < LEVEL_0_23 or not x.unresolved:
         t.limit_time(x)
         t.reopen(x, program, x)
-    elif x.starter is not None:
+    else:
+        t.queue_again(x, program)
+
+
+def queue_again(t: Transition, x: Execution, program: Program) -> None:
+    """Let a retried or forked execution pass the limits of its trigger, and then those of its workflow."""
+    if x.starter is not None:
         x.starter = replace(x.starter, on_full="queue")  # A retry must not cancel the trigger's current run.
         begin(t, x, program)
     else:

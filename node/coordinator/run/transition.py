@@ -246,6 +246,7 @@ class Transition(Moment):
     begin = gate.begin
     begin_fork = gate.begin_fork
     begin_again = gate.begin_again
+    queue_again = gate.queue_again
     leave_budget = gate.leave_budget
     enter = gate.enter
     pace_due = gate.pace_due
