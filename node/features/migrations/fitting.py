@@ -266,8 +266,8 @@ def _starts_writes(program: Program, segment: int) -> bool:
 def _child_writes(state: State, id: str) -> bool:
     """May it have written; or may it yet, when it is left to go on alone?"""
     child = state.executions.get(id)
-    if child is None:
-        return True  # It has ended, and is about to be continued.
+    if child is None or child.generation:
+        return True  # It is being continued, and its phases do not show the steps that failed before.
     program = state.definitions[child.plan].program
     goes_on = child.parent is not None and child.parent.on_cancel != "cancel"
     return child.migrated is not None or any(

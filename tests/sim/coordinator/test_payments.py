@@ -16,6 +16,7 @@ SEEDS_PER_TEST = 20
 SEEDS_THAT_FAILED = [
     122,  # A child waited for the slot of its own parent.
     829,  # `why` of the parent omitted a child that a separate retry had put in doubt.
+    2052,  # A migration replaced a continued child that was waiting for its concurrency slot.
     11136,  # A redriven round reused an attempt number, so its running child was started a second time.
 ]
 VERDICTS = ("took effect under", "was sent again", "neither done nor shown", "interrupted the write")
