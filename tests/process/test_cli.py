@@ -78,7 +78,8 @@ def test_what_is_printed_to_be_pasted_works_when_it_is_copied_from_80_columns(
         # the address is typed here, and no variable: it has to be in what is printed
         _, screen = terminal.on_terminal([COMMAND, *arguments, "--node", running.address], cwd=ROOT)
         lines = "\n".join(terminal.copied(screen))
-        [command] = re.findall(r"(?:THAIYYAL_NODE=\S+ )?thaiyyal-node (?!start).*$", lines, re.MULTILINE)
+        commands = re.findall(r"(?:THAIYYAL_NODE=\S+ )?thaiyyal-node (?!start).*$", lines, re.MULTILINE)
+        [command] = [each for each in commands if not each.endswith("--value JSON")]  # It has a placeholder.
         assert expected in command
         command = command.replace("--data-dir DIR", f"--data-dir '{folder}/new'")
         environment = {**os.environ, "PATH": path}

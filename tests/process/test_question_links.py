@@ -305,9 +305,8 @@ def test_a_question_that_a_retry_asks_again_takes_the_same_answer_again(
     process: NodeProcess, client: SyncClient
 ) -> None:
     fails = {"id": "fails", "type": "expression", "data": {"expression": "input.missing.field + 1"}}
-    steps = [made('link("boss")'), {"id": "boss", "type": "approval", "data": BOSS}, wait_signal("go")]
-    steps += [fails | {"policy": {"on_exhausted": "pause"}}]
-    edges = [{"source": a["id"], "target": b["id"]} for a, b in (steps[:2], steps[2:])]
+    steps = [made('link("boss")'), {"id": "boss", "type": "approval", "data": BOSS}, fails]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in (steps[:2], steps[1:])]
     id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
     address = eventually(lambda: client.get(id).node_results.get("made"), what="it has a link")
 
@@ -315,12 +314,8 @@ def test_a_question_that_a_retry_asks_again_takes_the_same_answer_again(
         return "The lamp is cracked." in page_of(process, address).text
 
     eventually(asks, what="it asks")
-    client.signal(id, "go")
-    eventually(lambda: client.get(id).status == "paused", what="the other step has failed")
     assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
-    [letter] = [each for each in client.dead_letters.list()[0] if each.execution_id == id]
-    client.dead_letters.purge(letter.id)
-    assert client.wait(id, timeout_s=20).status == "failed"
+    assert client.wait(id, timeout_s=20).status == "failed", "the step that reads the answer fails"
     client.retry(id)
     eventually(asks, what="it asks again")
     assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
