@@ -57,7 +57,7 @@ async def lab_flaky(_: Any = None, *, value: float, failures: float, ctx: StepCo
 
 @step_type("lab_cured", effect="write")
 async def lab_cured(_: Any = None, *, url: str, n: float, ctx: StepContext) -> Any:
-    """Fails until somebody drives its dead letter again; then it is a payment."""
-    if ":r" not in ctx.idempotency_key:
+    """Fail in the first attempt, so that the step becomes a dead letter. Any later attempt is a payment."""
+    if ctx.attempt == 1:
         raise StepFailed("not before it is driven again", code="curable", retryable=False)
     return await tell(url, n, ctx)
