@@ -106,7 +106,7 @@ class Course:
         self._read: Counter[str] = Counter()
         self._awaited: dict[Place, str] = {}
         self._first_end: tuple[bytes | None, float] = None, 0.0
-        self._last_end = self._first_end
+        self._last_end: tuple[bytes | None, float] = None, 0.0
         self._replayed_children: dict[str, Ended | None] = {}
 
     def run(self) -> Ended:

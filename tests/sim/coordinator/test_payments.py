@@ -17,6 +17,7 @@ SEEDS_THAT_FAILED = [
     122,  # A child waited for the slot of its own parent.
     829,  # `why` of the parent omitted a child that a separate retry had put in doubt.
     2052,  # A migration replaced a continued child that was waiting for its concurrency slot.
+    7424,  # The same fault as in seed 2052.
     11136,  # A redriven round reused an attempt number, so its running child was started a second time.
 ]
 VERDICTS = ("took effect under", "was sent again", "neither done nor shown", "interrupted the write")
@@ -37,8 +38,9 @@ def test_a_seed_that_once_failed_passes(seed):
     simulate(seed, checks_recordings=True)
 
 
-def test_a_cancellation_that_waits_for_a_child_is_replayed_exactly():
-    assert any(simulate(seed, checks_recordings=True).recordings.seen["CHILD_WRITES"] for seed in range(100))
+@pytest.mark.parametrize("answer", ["CHILD_WRITES", "CHILD_WITHOUT_EFFECTS"])
+def test_a_recording_that_has_a_fact_about_a_child_is_replayed_exactly(answer):
+    assert any(simulate(seed, checks_recordings=True).recordings.seen[answer] for seed in range(100))
 
 
 def test_a_seed_replays_the_same_run():

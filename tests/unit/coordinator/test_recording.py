@@ -218,7 +218,10 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
         m.Before,
     }
     elsewhere = {m.About.HOLD, m.About.PROBLEM, m.About.NODE_KIND, m.About.BREAKER, m.About.BREAKPOINT}
-    elsewhere.add(m.About.CHILD_WRITES)  # tests/sim/coordinator/test_payments.py
+    elsewhere |= {
+        m.About.CHILD_WRITES,
+        m.About.CHILD_WITHOUT_EFFECTS,
+    }  # tests/sim/coordinator/test_payments.py
     assert seen.keys() >= set(m.About) - elsewhere
 
 
