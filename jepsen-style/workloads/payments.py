@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -128,7 +129,7 @@ class Payments:
         rng, for_other_workloads = run.rng(self.name, "service"), run.ledger.behave
 
         def behave(request: Attempt) -> Behaviour:
-            if not request.name.startswith("order"):
+            if not _is_of_an_order(request.name):
                 return for_other_workloads(request)
             self._senders[request.name.partition("/")[0]].add(_sender_of(request.key))
             if run.stopping.is_set():
@@ -196,7 +197,7 @@ class Payments:
         for order in self._orders:
             await self._record_end(run, order)
         for request in run.ledger.attempts:
-            if request.name.startswith("order"):
+            if _is_of_an_order(request.name):
                 key, _, step = request.name.partition("/")
                 run.record.write(
                     self.name,
@@ -315,6 +316,11 @@ def _effects(events: list[Event]) -> dict[str, dict[str, list[str]]]:
         if event["type"] == "request" and event["applied"]:
             found[event["key"]].setdefault(event["write"], []).append(event["idempotency_key"])
     return found
+
+
+def _is_of_an_order(name: str) -> bool:
+    """Other workloads use the same ledger, and one of them sends requests named `ordered`."""
+    return re.match(r"order\d+\.\d+/", name) is not None
 
 
 def _sender_of(idempotency_key: str) -> str:
