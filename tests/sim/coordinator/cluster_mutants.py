@@ -375,7 +375,7 @@ def _made_up(request: Any) -> Any:
     )
 
 
-@mutant(first=15)
+@mutant(first=428)
 def signals_are_not_deduplicated() -> Patches:
     """A repeated signal is another one."""
     real = c.Signal.apply
