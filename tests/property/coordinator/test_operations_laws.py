@@ -22,7 +22,6 @@ class Steered(Driver):
     def __init__(self, plan, script: bytes) -> None:
         super().__init__(plan, script)
         self.operations = 0
-        self.revived = 0
         self.ended: dict[str, bytes] = {}  # records of what has ended, as history has them
 
     def act(self) -> None:
@@ -103,17 +102,8 @@ class Steered(Driver):
             super().fair(x, scope, attempt)
 
     def play(self) -> None:
-        self.start()
-        while self.script:
-            self.act()
-        for _ in range(4000):
-            found = self.attempts()
-            if not found:
-                break
-            self.fair(*next(one for one in found if one[2].stage not in (Stage.LOOP, Stage.CHILD)))
+        super().play()
         state = self.machine.state
-        assert state.executions == {}, "everything ends"
-        assert len(self.machine.finished) == state.accepted - self.revived
         assert (state.held, state.granted, state.queued) == (0, {}, {})
 
 

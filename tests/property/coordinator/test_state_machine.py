@@ -29,6 +29,7 @@ from tests.unit.coordinator.plans import (
     failed,
     image,
     make_plan,
+    put,
     retrying,
     spawns,
     start,
@@ -120,6 +121,7 @@ class Driver:
             )
         )
         self.started = 0
+        self.revived = 0
         if level > 1:
             self.machine.do(c.MemberUp("n1", "a:1", "a:2", "voter", "1", 1, None, {}, level))
             self.machine.do(c.RaiseLevel(level))
@@ -142,16 +144,33 @@ class Driver:
         while self.script:
             self.act()
         self.end()
-        assert len(self.machine.finished) == self.machine.state.accepted >= self.started
+        assert len(self.machine.finished) == self.machine.state.accepted - self.revived >= self.started
 
     def end(self) -> None:
         """Play fair."""
         for _ in range(4000):
+            self.continue_children()
             found = self.attempts()
             if not found:
                 break
             self.fair(*next(one for one in found if one[2].stage not in (Stage.LOOP, Stage.CHILD)))
         assert self.machine.state.executions == {}, "everything ends"
+
+    def continue_children(self) -> None:
+        """Send the record of each ended child whose step was retried, as the leader does."""
+        machine = self.machine
+        while machine.ended_children:
+            child = machine.ended_children.pop(0)
+            ended = machine.finished.pop(child.child_id, None)
+            if self.plan.hash not in machine.state.definitions:
+                machine.do(put(self.plan))
+            machine.do(c.ContinueChild(child, encode_execution(ended) if ended is not None else b""))
+            if ended is None:
+                continue
+            if ended.id in machine.state.executions or ended.id in machine.finished:
+                self.revived += 1
+            else:
+                machine.finished[ended.id] = ended
 
     def retry(self, number: int) -> None:
         """An execution that has failed, if there is one."""
@@ -170,6 +189,7 @@ class Driver:
         self.started += bool(getattr(answer, "execution", None) is not None and not answer.deduplicated)
 
     def act(self) -> None:
+        self.continue_children()
         found = self.attempts()
         kind = self.byte(16)
         if kind == 0 or not found:

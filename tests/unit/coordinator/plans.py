@@ -13,7 +13,7 @@ from node.caller import Caller
 from node.coordinator.leader.scheduler import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.effects import Accepted, Effects
+from node.coordinator.state.effects import Accepted, Effects, EndedChild
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.payloads import PAYLOADS
 from node.coordinator.state.state import (
@@ -218,6 +218,7 @@ class Machine:
         self.log: list[bytes] = []
         self.fx: Effects
         self.finished: dict[str, Execution] = {}
+        self.ended_children: list[EndedChild] = []  # the children that a leader would continue
         self.attempts: dict[AttemptKey, Attempt] = {}  # all that were ever ready
         if plans:
             self.do(*[put(plan) for plan in plans])
@@ -241,6 +242,7 @@ class Machine:
         for ready in self.fx.ready:
             known = self.attempts.setdefault(key_of(ready), ready.attempt)
             assert known is ready.attempt, "late reports of another attempt would count for this one"
+        self.ended_children += self.fx.ended_children
         for ended in self.fx.finished:
             execution = ended.execution
             assert execution.id not in self.finished, "finished twice"
